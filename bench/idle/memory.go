@@ -25,7 +25,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The usual site has 200 routes. Its clients are enough to reach 32 workers, because nginx changes the worker every 16 connections.
+// The memory benchmark serves a typical site with 200 routes. nginx switches to another worker after every 16 connections, so 512
+// clients are enough to reach 32 workers.
 const (
 	siteHosts         = 40
 	pathsPerHost      = 5
@@ -54,13 +55,14 @@ spec:
 
 const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}\n"
 
+// reportMemory measures and prints the memory of each of headgate's systemd units, with 4 and with 32 nginx workers.
 func reportMemory(ctx context.Context, out io.Writer, p plan) error {
 	var table figure.Table
 	table.Row(append(append([]string{"MiB"}, unitNames()...), "all units")...)
 	result := map[string]int64{}
 	for _, workers := range []int{4, 32} {
 		var sizes []int64
-		err := stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+		err := stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 			sizes = measureMemory(t, p.headgate, workers)
 		})
 		if err != nil {
@@ -85,8 +87,8 @@ func reportMemory(ctx context.Context, out io.Writer, p plan) error {
 	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
 }
 
-// measureMemory returns the bytes of each unit, followed by their sum. The host has no partner and runs its own copy of the binary,
-// because PSS divides a page among all processes that map it.
+// measureMemory returns the proportional set size (PSS) of each unit in bytes, followed by their sum. PSS divides a shared page among
+// all processes that map it. So only one host runs, and it uses a private copy of the binary.
 func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 	l := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
 	servePod(t, l.Join(t, podNumber))
@@ -98,7 +100,7 @@ func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 		return s.Counts.Routes >= siteHosts*pathsPerHost && s.Revision.Applied == s.Revision.Desired
 	})
 	clients, running := errgroup.WithContext(t.Context())
-	clients.SetLimit(8) // the pod runs in this process, and must not starve
+	clients.SetLimit(8) // The backend runs in this process too, and needs CPU time.
 	for i := 0; i < siteClients && running.Err() == nil; i++ {
 		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
 	}

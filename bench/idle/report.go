@@ -11,9 +11,10 @@ import (
 	"headgate/bench/stage"
 )
 
-// budget is in percent of one core, for all units of a host.
+// cpuBudgetPercent is the target for the CPU usage of an idle host, in percent of one core, for all of headgate's units together.
 const budget = 3.0
 
+// report prints the idle CPU usage and wake-ups of each systemd unit, as a table and as JSON.
 func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-idle"), Machine: stage.Machine(),
@@ -51,6 +52,7 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 	return figure.Result(out, result)
 }
 
+// busiestHost returns the costs of the host with the highest median CPU usage.
 func busier(hosts []costs) costs {
 	median := func(c costs) float64 { return figure.SpreadOf(c.total().percent).Median }
 	return slices.MaxFunc(hosts, func(a, b costs) int { return cmp.Compare(median(a), median(b)) })

@@ -20,15 +20,16 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// cpuLab is a client, edge hosts and a pod on one Ethernet.
+// cpuLab compares the CPU cost of TCP forwarders, such as headgate's kernel rules, nginx and HAProxy.
+// A client, the forwarding hosts and a backend pod run in network namespaces on one virtual Ethernet.
 type cpuLab struct {
 	testing.TB
 	*bench
 	edge   *viplab.Lab
 	client *netns.Namespace
-	node   *netns.Namespace // of the pod
+	node   *netns.Namespace // the Kubernetes node on which the pod runs
 	pod    netip.AddrPort
-	// common are the processes that work for every way: this one, which is client and pod, and ksoftirqd.
+	// sharedPIDs lists the processes that take part in every measurement: this process, which acts as client and pod, and ksoftirqd.
 	common []int
 }
 
@@ -38,25 +39,25 @@ func (l *cpuLab) check(err error) {
 	}
 }
 
-// measureCPU finds out how much CPU time each way adds to a direct connection between client and pod.
+// measureCPU measures how much CPU time each forwarder adds, compared with a direct connection from the client to the pod.
 func measureCPU(ctx context.Context, b *bench) error {
-	// The speed of a shared machine changes within seconds, so the ways take many short turns.
+	// The speed of a shared machine changes within seconds, so run many short rounds, each with 5% of a workload.
 	rounds, scale := 71, 0.05
 	if stage.Quick() {
 		rounds = 11
 	}
-	return stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+	return stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := newCPULab(t, b)
 		ways := l.startWays()
-		added := map[[2]string][]float64{} // by way and workload
-		var idle usage                     // of the pair's VIP process
-		pair := map[[2]string][]usage{}    // by way and workload
+		added := map[[2]string][]float64{} // extra CPU seconds, by forwarder and workload
+		var idle usage                     // of headgate's VIP process, while traffic bypasses it
+		pair := map[[2]string][]usage{}    // samples from the two-host headgate, keyed like added
 		for round := range rounds {
 			for _, work := range workloads() {
 				direct := l.spent(way{address: l.pod, pids: ways[0].pids}, work, scale)
 				idle.own, idle.wall = idle.own+direct.own, idle.wall+direct.wall
 				for i := range ways {
-					w := ways[(i+round)%len(ways)]
+					w := ways[(i+round)%len(ways)] // Rotate the order in each round.
 					key := [2]string{w.key, work.key}
 					u := l.spent(w, work, scale)
 					u.common -= direct.common
@@ -71,6 +72,7 @@ func measureCPU(ctx context.Context, b *bench) error {
 		for key, turns := range pair {
 			added[[2]string{key[0] + lessIdle, key[1]}] = withoutIdle(turns, idleShare)
 		}
+		// After each row of the two-host headgate, insert a row without its idle CPU time.
 		for i := pairWays; i > 0; i-- {
 			ways = slices.Insert(ways, i, way{key: ways[i-1].key + lessIdle, name: lessIdleName})
 		}
@@ -81,13 +83,15 @@ func measureCPU(ctx context.Context, b *bench) error {
 	})
 }
 
-// lessIdle ends the key of a way of the pair without what heartbeats and checks cost, which depends on the time and not on the traffic.
+// lessIdle is the key suffix, and lessIdleName the title, of the rows that exclude headgate's idle CPU time.
+// That time goes into heartbeats and health checks, and does not depend on the traffic.
 const lessIdle, lessIdleName = "_less_idle", "the same, less idle CPU"
 
-// usage is in seconds: CPU time of the common processes and of a way's own, and elapsed time.
+// usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
 type usage struct{ common, own, wall float64 }
 
-// withoutIdle spreads the work of the process evenly over the turns. It comes in bursts, which a median would leave out.
+// withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. It spreads the forwarder's remaining work evenly
+// over the samples, because that work comes in bursts, which a median would ignore.
 func withoutIdle(turns []usage, idleShare float64) (added []float64) {
 	var work float64
 	for _, u := range turns {
@@ -99,6 +103,7 @@ func withoutIdle(turns []usage, idleShare float64) (added []float64) {
 	return added
 }
 
+// These are the last octets of the client's and the pod's IP addresses.
 const clientNumber, podNumber = 201, 50
 
 func newCPULab(t testing.TB, b *bench) *cpuLab {
@@ -107,7 +112,8 @@ func newCPULab(t testing.TB, b *bench) *cpuLab {
 	l.edge.Start(t)
 	l.useOneCore()
 	l.client, l.node = l.host(clientNumber), l.host(podNumber)
-	// With direct return, the pod's machine takes the packets as its own. What kube-proxy does on a node is no work of the edge.
+	// With direct server return, the node has the service address itself, and must not announce it by ARP.
+	// The node runs no kube-proxy, because that is not a cost of the forwarder.
 	l.node.Sysctl(l, "net/ipv4/conf/all/arp_ignore", "1")
 	l.node.Sysctl(l, "net/ipv4/conf/all/arp_announce", "2")
 	l.startPod(l.node)
@@ -116,11 +122,12 @@ func newCPULab(t testing.TB, b *bench) *cpuLab {
 
 func (l *cpuLab) host(number int) *netns.Namespace {
 	n := l.edge.Join(l, number)
-	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // or one round would use up the ports of the next
+	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // Sockets in TIME_WAIT would use up the ports.
 	return n
 }
 
-// useOneCore pins this process and its later children, until the part ends. Waking other cores costs more than forwarding does, and varies.
+// useOneCore pins this process and its future children to one core until cleanup. Waking up other cores would cost more than the
+// forwarding itself, and that cost varies.
 func (l *cpuLab) useOneCore() {
 	core, _, err := stage.Cores()
 	l.check(err)
@@ -130,10 +137,10 @@ func (l *cpuLab) useOneCore() {
 	pin := func(set *unix.CPUSet) {
 		threads, _ := process.Host.Self().Threads()
 		for _, id := range threads {
-			_ = unix.SchedSetaffinity(id, set) // it may have ended
+			_ = unix.SchedSetaffinity(id, set) // The thread may have exited.
 		}
 	}
-	procs := runtime.GOMAXPROCS(4) // client and pod block in system calls, and keep their Ps
+	procs := runtime.GOMAXPROCS(4) // Client and pod each hold a scheduler slot while they block in system calls.
 	pin(&one)
 	l.Cleanup(func() {
 		pin(&before)
@@ -147,7 +154,7 @@ func (l *cpuLab) useOneCore() {
 	}
 }
 
-// spent runs a part of a workload, and returns the usage of the whole.
+// measureUsage runs the fraction scale of a workload through a forwarder, and extrapolates the usage to the whole workload.
 func (l *cpuLab) spent(w way, work workload, scale float64) usage {
 	clock := func(pids []int) (sum time.Duration) {
 		for _, pid := range pids {
@@ -165,6 +172,7 @@ func (l *cpuLab) spent(w way, work workload, scale float64) usage {
 	return usage{(clock(l.common) - common).Seconds() / scale, (clock(w.pids) - own).Seconds() / scale, time.Since(began).Seconds() / scale}
 }
 
+// report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy.
 func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) figure.Spread) {
 	var table figure.Table
 	row := func(name string, cell func(workload) string) {
@@ -184,6 +192,7 @@ func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) fig
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
 	}
+	// Each entry is a forwarder's key and the title of its row.
 	for _, r := range [][2]string{
 		{"kernel", "kernel / best other proxy"}, {"kernel" + lessIdle, lessIdleName},
 		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},

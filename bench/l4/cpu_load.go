@@ -11,7 +11,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The pod answers a message with the same message. One that begins with wantsBulk gets bulkBytes instead.
+// The client sends messages of messageBytes to the backend pod, which echoes them.
+// If a message begins with the byte wantsBulk, the pod responds with bulkBytes instead.
 const (
 	messageBytes = 64
 	wantsBulk    = 'b'
@@ -19,7 +20,8 @@ const (
 	bufferBytes  = 250_000
 )
 
-// workload is what a client does; run takes a part of amount.
+// workload is a traffic pattern whose CPU cost is measured. amount is its full number of repetitions.
+// The benchmark calls run with a fraction of that number, and extrapolates.
 type workload struct {
 	key, name string
 	amount    int
@@ -40,13 +42,14 @@ func workloads() []workload {
 	}
 }
 
-// converse asks for answers of one size over one connection. Its calls block, which costs a thread in a namespace less than Go's poller.
+// exchangeMessages opens one connection, and requests count responses of the given size. It uses blocking system calls, because they
+// are cheaper than Go's network poller on a thread that is locked to a network namespace.
 func converse(to netip.AddrPort, answers, size int, buffer []byte) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = unix.Close(fd) }() // all was read
+	defer func() { _ = unix.Close(fd) }()
 	var question [messageBytes]byte
 	if size == bulkBytes {
 		question[0] = wantsBulk
@@ -76,7 +79,7 @@ func readBytes(fd, size int, buffer []byte) error {
 	return nil
 }
 
-// startPod serves one connection after the other.
+// startPod starts the backend server in a network namespace. It serves one connection at a time.
 func (l *cpuLab) startPod(in *netns.Namespace) {
 	var listener int
 	l.check(in.Do(func() (err error) {
@@ -115,10 +118,10 @@ func answerMessages(fd int, buffer []byte) {
 	}
 }
 
-// spliceCommand has this program run goSplice.
+// spliceCommand is the command-line argument that makes this program act as the proxy goSplice.
 const spliceCommand = "go-splice"
 
-// goSplice is the usual proxy in Go: io.Copy splices between TCP connections.
+// goSplice runs a minimal TCP proxy in Go, as a baseline. io.Copy uses splice(2) between TCP connections.
 func goSplice(from, to netip.AddrPort) error {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(from))
 	for err == nil {
@@ -134,7 +137,7 @@ func spliceTo(front *net.TCPConn, to netip.AddrPort) {
 	defer func() { _ = front.Close() }()
 	back, err := net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(to))
 	if err != nil {
-		return // the client notices
+		return // The client reports the closed connection.
 	}
 	defer func() { _ = back.Close() }()
 	go func() {

@@ -23,17 +23,18 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// way is how the edge host forwards one port to the pod.
+// forwarder is one of the compared methods of forwarding a TCP port to the backend pod, such as nftables rules or HAProxy.
 type way struct {
-	key, name string
-	// command prepares its files in dir.
+	key, name string // names in the JSON result and in the printed table
+	// command writes the forwarder's configuration to dir, and returns the command line that starts it.
 	command func(dir string, address netip.AddrPort) []string
 
 	address netip.AddrPort
 	pids    []int
 }
 
-// startWays gives each way an edge host of its own, so that the proxies do not pay for the connection tracking of the kernel path.
+// startForwarders starts each forwarder on its own simulated host, so that the user-space proxies do not pay for the connection
+// tracking that the NAT rules need.
 func (l *cpuLab) startWays() []way {
 	ways := []way{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
@@ -49,11 +50,12 @@ func (l *cpuLab) startWays() []way {
 			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
 		}},
 	}
-	const firstNumber = 60
+	const firstNumber = 60 // last octet of the first host's IP address
 	for i := range ways {
 		ways[i].address = cmp.Or(ways[i].address, netip.AddrPortFrom(viplab.Address4(firstNumber+i), servicePort))
 		host := l.host(firstNumber + i)
-		// The kernel writes conntrack events in all namespaces while the pair listens in its own. On a machine of its own, this host would write none.
+		// While headgate listens for conntrack events in one network namespace, the kernel generates them in all namespaces.
+		// Turn them off here, because a separate machine would not have that cost.
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
 		l.start(&ways[i], host)
 	}
@@ -62,16 +64,17 @@ func (l *cpuLab) startWays() []way {
 
 const servicePort = 5432
 
-// pairWays is how many ways startPair has. They come first.
+// pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
 const pairWays = 2
 
-// startPair serves addresses of the pool. Their owner copies flows to the other host, and all work of its VIP process counts.
+// startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
+// All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
 func (l *cpuLab) startPair() []way {
 	owner, translated := l.edge.Hosts[0], viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
 	direct := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
 	l.edge.Serve(l, translated, direct)
-	l.edge.Gather(l, owner)
+	l.edge.Gather(l, owner) // Move all addresses to one host.
 	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
 	return []way{
 		{key: "kernel", name: "headgate, kernel", address: translated.Address, pids: []int{owner.PID()}},
@@ -79,6 +82,7 @@ func (l *cpuLab) startPair() []way {
 	}
 }
 
+// startForwarder runs the forwarder's command on a host, and waits until a message gets through.
 func (l *cpuLab) start(w *way, edge *netns.Namespace) {
 	dir, err := l.stage.Folder("cpu-" + w.key)
 	l.check(err)
@@ -119,6 +123,7 @@ func (l *cpuLab) headgateCommand(dir, process string) []string {
 	return []string{l.headgate, process, "run", "--config", l.file(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))}
 }
 
+// kernelCommand runs headgate's VIP process, which programs the kernel. The benchmark takes the daemon's role and sends it the rules.
 func (l *cpuLab) kernel(dir string, address netip.AddrPort) []string {
 	ctx, cancel := context.WithCancel(l.Context())
 	l.Cleanup(cancel)
@@ -128,7 +133,7 @@ func (l *cpuLab) kernel(dir string, address netip.AddrPort) []string {
 	return l.headgateCommand(dir, "vip")
 }
 
-// nftables is the least that address translation costs: it neither chooses a pod, nor filters, counts or copies.
+// minimalNATCommand gives a lower bound for the cost of NAT. Its rules do no load balancing, filtering, counting or replication.
 func (l *cpuLab) nftables(dir string, address netip.AddrPort) []string {
 	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
 table ip bench {
@@ -138,7 +143,8 @@ table ip bench {
 `, address.Port(), l.pod, address.Addr())}
 }
 
-// handOver is the least that direct return costs: the extra way through the Ethernet. It neither chooses a node, nor remembers flows.
+// minimalDSRCommand gives a lower bound for the cost of direct server return: one extra Ethernet hop, without load balancing or
+// connection tracking.
 func (l *cpuLab) handOver(dir string, address netip.AddrPort) []string {
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(address.Addr(), 32))
 	return []string{"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
@@ -148,9 +154,10 @@ table netdev bench {
 `, viplab.Interface, address.Addr(), l.pod.Addr()), address.Addr().String(), viplab.Interface}
 }
 
+// streamProcessCommand runs headgate's user-space TCP proxy.
 func (l *cpuLab) process(dir string, address netip.AddrPort) []string {
 	m := l.model(address)
-	m.Streams[0].Retry = true
+	m.Streams[0].Retry = true // The kernel cannot retry, so this selects the user-space proxy.
 	table, err := json.Marshal(relay.TableOf(m))
 	l.check(err)
 	l.file(dir, "streams.json", "%s", table)

@@ -15,15 +15,16 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// survival counts flows once for each death that they met.
+// survival counts how many flows (TCP connections and UDP sessions) survive when the gateway host that forwards them dies.
+// A flow is counted once for each death during its lifetime.
 type survival struct {
 	Deaths int `json:"deaths"`
-	// Killed flows were open when their host died.
+	// Killed is the number of flows that were open when their host died, whether or not they survived.
 	Killed   int `json:"killed"`
 	Survived int `json:"survived"`
 }
 
-// measureFlows lets the owner die again and again: its link and its VIP process go without a word.
+// measureFlows repeatedly kills the active host of a pair without warning, by unplugging its link and killing its VIP process.
 func measureFlows(ctx context.Context, b *bench) error {
 	result, count := survival{Deaths: 20}, 1000
 	if stage.Quick() {
@@ -45,15 +46,16 @@ func measureFlows(ctx context.Context, b *bench) error {
 	return err
 }
 
+// failoverLab is a pair of gateway hosts, with open flows from clients to pods.
 type mortalEdge struct {
 	*viplab.Lab
 	pods     *viplab.Pods
 	services []forward.Service
 	flows    []*viplab.Flow
-	opened   int
+	opened   int // number of flows opened so far
 }
 
-// The clients share their source ports.
+// The flows come from five client IPs, ending in 201 to 205. All of them deliberately use the same source ports.
 const flowClients, firstFlowClient = 5, 201
 
 // newPair makes two edge hosts with an address pool.
@@ -70,6 +72,7 @@ func newMortalEdge(t testing.TB, binary string) *mortalEdge {
 	for n := range flowClients {
 		viplab.AddAddresses(t, e.Client, firstFlowClient+n)
 	}
+	// The numbers 50 to 52 and 120 are the last parts of the pods' addresses and of the service address.
 	e.pods = e.NewPods(t, 50, 51, 52)
 	for _, ip := range []netip.Addr{viplab.Address4(120), viplab.Address6(120)} {
 		e.services = append(e.services, viplab.Service(model.TCP, ip, 5000, 50, 51, 52), viplab.Service(model.UDP, ip, 5000, 50, 51, 52))
@@ -79,10 +82,10 @@ func newMortalEdge(t testing.TB, binary string) *mortalEdge {
 	return e
 }
 
-// renew replaces the oldest tenth of the flows, and those that were lost.
+// replenishFlows closes the oldest tenth of the flows, and then opens new flows until there are count.
 func (e *mortalEdge) renew(t testing.TB, count int) {
 	for range len(e.flows) / 10 {
-		_ = e.flows[0].Close() // it has been counted
+		_ = e.flows[0].Close()
 		e.flows = e.flows[1:]
 	}
 	for ; len(e.flows) < count; e.opened++ {
@@ -101,7 +104,8 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 	}
 }
 
-// kill returns the number of survivors. The pods talk first, while short connections come and go.
+// killHost makes a host active, kills it, and returns how many flows survive. Then it restores the host.
+// After the kill, the pods send the message before the clients send anything. Short connections run in the background.
 func (e *mortalEdge) kill(t testing.TB, owner *viplab.Host, count int, word string) int {
 	e.Gather(t, owner)
 	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
@@ -111,13 +115,13 @@ func (e *mortalEdge) kill(t testing.TB, owner *viplab.Host, count int, word stri
 	load.Go(func() {
 		for ctx.Err() == nil {
 			if f, err := viplab.Dial(ctx, e.Client, netip.AddrPort{}, e.services[0].Key); err == nil {
-				_ = f.Close() // it is only load
+				_ = f.Close()
 			}
 			<-time.After(time.Millisecond)
 		}
 	})
 	e.renew(t, count)
-	<-time.After(100 * time.Millisecond) // the age of the youngest flow; nobody waits for the copies
+	<-time.After(100 * time.Millisecond) // Give each flow this minimum age, without checking that it was replicated.
 	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	owner.KillVIP(t)
 	e.pods.Push(word)

@@ -1,5 +1,7 @@
-// Command l4 is `make bench-l4`: what TCP services cost in the kernel and in the stream process, beside other proxies; how many
-// flows survive the death of their host; and how fast a change reaches the kernel. See docs/performance.md.
+// Command l4 implements `make bench-l4`, the benchmark of TCP and UDP forwarding. See docs/performance.md. It has three parts:
+//   - cpu compares the CPU cost of headgate's kernel rules and of its user-space proxy with other proxies.
+//   - flows counts the connections that survive the death of a gateway host.
+//   - updates measures how fast an endpoint change reaches the kernel.
 package main
 
 import (
@@ -13,16 +15,16 @@ import (
 	"headgate/bench/stage"
 )
 
-// bench is what the parts share.
+// bench holds the state that all parts share.
 type bench struct {
-	headgate string
+	headgate string // path of the binary
 	stage    *stage.Stage
 	out      io.Writer
-	// result is the RESULT line. Each part adds its keys.
+	// result is printed as JSON on the last line. Each part adds its own keys.
 	result map[string]any
 }
 
-// part measures one thing and prints its figures.
+// part is a benchmark that prints its own results.
 type part struct {
 	name string
 	run  func(context.Context, *bench) error
@@ -33,6 +35,7 @@ func parts() []part {
 }
 
 func main() {
+	// The part "cpu" starts this program again, to act as a simple Go proxy for comparison.
 	if len(os.Args) == 4 && os.Args[1] == spliceCommand {
 		_, _ = fmt.Fprintln(os.Stderr, goSplice(netip.MustParseAddrPort(os.Args[2]), netip.MustParseAddrPort(os.Args[3])))
 		return
@@ -43,7 +46,7 @@ func main() {
 	}.Main())
 }
 
-// run runs all parts, or the one that the variable PART names.
+// run runs all parts, or only the part that the environment variable PART names.
 func (b *bench) run(ctx context.Context, s *stage.Stage, out io.Writer) error {
 	b.stage, b.out = s, out
 	heading := figure.Heading{

@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// measureUpdates times changes from the daemon's call until the VIP process has acknowledged that the kernel has them.
+// measureUpdates measures how long it takes to load 1,000 TCP services into the kernel, and to remove one pod from one service.
+// The time runs from the daemon's request until the VIP process, which programs the kernel, confirms the change.
 func measureUpdates(ctx context.Context, b *bench) error {
 	const count, changes = 1000, 21
 	loads := 3
@@ -23,6 +24,7 @@ func measureUpdates(ctx context.Context, b *bench) error {
 	}
 	var services []forward.Service
 	for i := range count {
+		// The services share 50 IP addresses. The numbers 50 to 59 are the last octets of the ten pods' addresses.
 		services = append(services, viplab.Service(model.TCP, viplab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
 	}
 	var full, delta []float64
@@ -32,7 +34,7 @@ func measureUpdates(ctx context.Context, b *bench) error {
 		l.Start(t)
 		h := l.Hosts[0]
 		set := func(d forward.Desired) float64 {
-			<-time.After(50 * time.Millisecond) // changes come one by one
+			<-time.After(50 * time.Millisecond) // Pause, so that each change is handled separately.
 			began := time.Now()
 			h.Daemon(t).Set(ctx, d)
 			took := time.Since(began)

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// StartClients begins to send as Workers independent clients. Every second one opens a new connection for each request; the
-// others keep theirs. A client that had to wait does not catch up, so a busy machine gets less load. Stop waits for the
-// requests in flight and counts them, and must be called.
+// StartClients starts c.Workers independent clients. Half of them open a new connection for each request, and the others use
+// keep-alive. A delayed client does not catch up on missed requests, so a busy machine gets less load.
+// The caller must call Stop, which waits for the requests in flight and counts them.
 func StartClients(ctx context.Context, c Config) *Generator {
 	ctx, cancel := context.WithCancel(ctx)
 	g := newGenerator(c, cancel)
@@ -45,7 +45,7 @@ func (g *Generator) runClient(ctx context.Context, own *http.Transport) {
 	}
 }
 
-// Await returns once n more requests of the current segment have ended, or with an error after limit.
+// Await waits until n more requests have completed, or fails after the timeout. Do not call Cut meanwhile.
 func (g *Generator) Await(n int, limit time.Duration) error {
 	count := func() int {
 		g.mu.Lock()
@@ -63,7 +63,8 @@ func (g *Generator) Await(n int, limit time.Duration) error {
 	return nil
 }
 
-// Client returns a client for single requests. It connects to the addresses of c whatever the URL says, and follows no redirects.
+// Client returns a client for individual requests. It ignores the URL's host when connecting, and uses c.Address or c.TLSAddress.
+// It does not follow redirects.
 func (c Config) Client() *http.Client { return c.client(c.transport()) }
 
 func (c Config) client(transport http.RoundTripper) *http.Client {
@@ -85,12 +86,12 @@ func (c Config) transport() *http.Transport {
 			}
 			return (&net.Dialer{Timeout: c.ConnectTimeout}).DialContext(ctx, network, to)
 		},
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the names are made up
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the hostnames and certificates only exist for tests
 		MaxIdleConnsPerHost: c.Workers, DisableCompression: true,
 	}
 }
 
-// Get sends one request and reads the whole answer.
+// Get sends one request and reads the whole response.
 func Get(ctx context.Context, client *http.Client, url string) Answer {
 	a := Answer{URL: url, Sent: time.Now()}
 	a.Status, a.Body, a.Err = get(ctx, client, url)
@@ -115,7 +116,7 @@ func get(ctx context.Context, client *http.Client, url string) (int, string, err
 	return res.StatusCode, string(body), err
 }
 
-// Expect returns an error unless the answer is 200 with exactly this body.
+// Expect returns an error unless the response has status 200 and exactly this body.
 func (a Answer) Expect(body string) error {
 	if a.Err == nil && (a.Status != http.StatusOK || a.Body != body) {
 		return fmt.Errorf("%s, want 200 %q", a, body)

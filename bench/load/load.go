@@ -15,41 +15,41 @@ import (
 	"headgate/bench/figure"
 )
 
-// Config says what to send.
+// Config describes the load to generate.
 type Config struct {
-	// Address is where every connection goes, "address:port"; TLSAddress is the same for https URLs.
+	// Address is the "address:port" to connect to for http URLs, and TLSAddress for https URLs.
 	Address, TLSAddress string
-	// Rate is requests a second, > 0.
+	// Rate is the number of requests per second. It must be positive.
 	Rate float64
-	// Workers is how many requests can be under way at a time; 0 means 64. More are sent late, and charged.
+	// Workers limits the concurrent requests; 0 means 64. With Start, further requests wait, and the wait counts as latency.
 	Workers int
-	// Timeout of one request; 0 means 10 s.
+	// Timeout limits each request. 0 means 10 s.
 	Timeout time.Duration
-	// ConnectTimeout limits the part of it that is spent on connecting; 0 means no limit of its own.
+	// ConnectTimeout limits connection setup. With 0, only Timeout applies.
 	ConnectTimeout time.Duration
-	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer with ConnectTimeout.
+	// Dial opens the connections, for example from another network namespace. nil means a net.Dialer with ConnectTimeout.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Wrap may change the transport of a client of Start or StartClients, and returns what sends its requests; nil is fine.
+	// Wrap is an optional hook that can modify or wrap each transport of Start and StartClients.
 	Wrap func(*http.Transport) http.RoundTripper
-	// URL returns that of the n-th request, without a port. Its host name is never resolved.
+	// URL returns the URL of the n-th request, without a port. The hostname is never resolved.
 	URL func(n int64) string
-	// Good reports whether an answer is right; nil means status 200.
+	// IsSuccess decides whether a response counts as a success. nil accepts exactly status 200.
 	Good func(Answer) bool
-	// Heard gets each answer as it comes, from many goroutines; nil is fine.
+	// OnResponse is an optional callback for each completed request. It is called concurrently.
 	Heard func(Answer)
 }
 
-// Answer is what a client saw of one request.
+// Response is the result of one request.
 type Answer struct {
 	URL        string
 	Fresh      bool // sent by a client that opens a connection for each request
 	Sent, Came time.Time
 	Status     int
-	Body       string // at most its first 4 KiB
-	Err        error  // no answer, or a broken one
+	Body       string // truncated to 4 KiB
+	Err        error  // set if the response is missing or incomplete
 }
 
-// String describes the answer, for messages.
+// String describes the response for error messages.
 func (a Answer) String() string {
 	if a.Err != nil {
 		return a.Err.Error()
@@ -63,27 +63,27 @@ const (
 	maxBody        = 4096
 )
 
-// Generator sends until it is stopped.
+// Generator sends requests until it is stopped.
 type Generator struct {
 	config Config
 	start  time.Time
-	next   atomic.Int64
+	next   atomic.Int64 // number of the next request in the schedule
 
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
-	mu  sync.Mutex // guards all below
+	mu  sync.Mutex // guards current
 	now *Segment
 }
 
-// Segment is a stretch of the schedule.
+// Segment holds the results of one period of time. Generator.Cut begins a new period.
 type Segment struct {
 	Requests, Failed int
-	// First is the first answer that was not good.
+	// FirstFailure describes the first failed request.
 	First string
-	// Failures are all such answers.
+	// Failures holds all failed requests.
 	Failures []Answer
-	// latencies of good answers, from when they were due, and when those came.
+	// latencies and receivedAt have one entry for each successful request. Latency is measured from the request's scheduled time.
 	latencies []time.Duration
 	came      []time.Time
 }
@@ -98,14 +98,14 @@ func newGenerator(c Config, cancel context.CancelFunc) *Generator {
 	return &Generator{config: c, cancel: cancel, start: time.Now(), now: &Segment{}}
 }
 
-// Start begins to send on a fixed schedule. A request is due whether or not the ones before it were answered, and its latency
-// counts from then: a proxy that stalls is charged for all that had to wait (no coordinated omission). Requests that are
-// in flight at Stop are not counted. Stop must be called.
+// Start sends requests on a fixed schedule, whether or not earlier requests have completed. Latency is measured from the scheduled
+// time, so a stall of the proxy shows in all requests that it delays (no coordinated omission).
+// The caller must call Stop. Requests that are still in flight then are not counted.
 func Start(ctx context.Context, c Config) *Generator {
 	ctx, cancel := context.WithCancel(ctx)
 	g := newGenerator(c, cancel)
 	pool := g.config.transport()
-	// One pool for all hosts: connections belong to clients, not to host names.
+	// Share one connection pool among all hostnames, so that the number of connections does not grow with them.
 	client := g.config.client(hostInHeader{pool})
 	if c.Wrap != nil {
 		client.Transport = c.Wrap(pool)
@@ -119,13 +119,13 @@ func Start(ctx context.Context, c Config) *Generator {
 	return g
 }
 
-// hostInHeader sends every request to one address, with its own Host header.
+// hostInHeader moves the hostname from the URL to the Host header, so that the transport reuses connections across hostnames.
 type hostInHeader struct{ http.RoundTripper }
 
 func (h hostInHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Host, r.URL.Host = r.URL.Host, "edge"
-	return h.RoundTripper.RoundTrip(r) //nolint:wrapcheck // the client does
+	return h.RoundTripper.RoundTrip(r) //nolint:wrapcheck // http.Client adds the context
 }
 
 func (g *Generator) work(ctx context.Context, client *http.Client) {
@@ -169,7 +169,7 @@ func (g *Generator) note(a Answer, due time.Time) {
 	s.came = append(s.came, a.Came)
 }
 
-// Cut ends a segment, begins the next, and gives the one that ended. An answer belongs to the segment in which it came.
+// Cut returns the current segment and begins a new one. A request belongs to the segment in which it completes.
 func (g *Generator) Cut() *Segment {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -178,14 +178,14 @@ func (g *Generator) Cut() *Segment {
 	return s
 }
 
-// Stop ends the sending, waits, and gives the last segment.
+// Stop stops sending, waits for the workers, and returns the last segment.
 func (g *Generator) Stop() *Segment {
 	g.cancel()
 	g.done.Wait()
 	return g.Cut()
 }
 
-// Add joins another segment to this one.
+// Add merges another segment into s.
 func (s *Segment) Add(o *Segment) {
 	s.Requests += o.Requests
 	s.Failed += o.Failed
@@ -197,10 +197,10 @@ func (s *Segment) Add(o *Segment) {
 	s.came = append(s.came, o.came...)
 }
 
-// Latency is a percentile (q 0–1) of the good answers, from when they were due.
+// Latency returns a latency quantile of the successful requests, for example p99 for q = 0.99.
 func (s *Segment) Latency(q float64) time.Duration { return figure.Percentile(s.latencies, q) }
 
-// Gap is the longest time between two good answers that followed each other.
+// Gap returns the longest time between two consecutive successful responses.
 func (s *Segment) Gap() time.Duration {
 	came := slices.SortedFunc(slices.Values(s.came), time.Time.Compare)
 	var longest time.Duration

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// A server that stalls once is charged for every request that was due meanwhile.
+// The server stalls for 300 ms at the start. Every request that was scheduled during the stall must show a high latency, even if it
+// could only be sent later. Request 50 uses an unknown host, and must be the only failure.
 func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	const stall = 300 * time.Millisecond
 	var asked atomic.Int64
@@ -42,7 +43,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	if s.Requests < 100 || s.Failed != 1 || s.First == "" {
 		t.Fatalf("%d requests, %d failed, first %q; want 100 or more and one", s.Requests, s.Failed, s.First)
 	}
-	// Two workers sent two requests into the stall; some 60 were due in it.
+	// The two workers could only send two requests during the stall, but about 60 were scheduled.
 	late := 0
 	for _, l := range s.latencies {
 		if l > stall/4 {
@@ -57,6 +58,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	}
 }
 
+// Responses arrive at 0, 2, 9 and 20 ns, so the longest gap is 11 ns.
 func TestGapIsTheLongestTimeWithoutAGoodAnswer(t *testing.T) {
 	at := time.Unix(0, 0)
 	s := &Segment{came: []time.Time{at.Add(9), at, at.Add(2)}}
@@ -66,6 +68,7 @@ func TestGapIsTheLongestTimeWithoutAGoodAnswer(t *testing.T) {
 	}
 }
 
+// The server rejects requests with "Connection: close". So the failures must be exactly the requests without keep-alive.
 func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Close || r.TLS.ServerName != "a.test" {

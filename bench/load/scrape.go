@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// ScrapeInterval is shorter than the usual 15 s, so that even a short benchmark includes scrapes.
+// ScrapeInterval is shorter than the 15 s that are common with Prometheus, so that even a short benchmark includes scrapes.
 const ScrapeInterval = 5 * time.Second
 
 // prometheusAccept lists the formats in the order in which Prometheus prefers them by default.
@@ -48,7 +48,7 @@ func (s *Scraper) Run(ctx context.Context) {
 	}
 }
 
-// ScrapeDuring runs a scraper until the cleanup of t, for benchmarks that use the test kit. It fails t if the first scrape fails.
+// ScrapeDuring scrapes in the background until the test ends. It fails the test if the first scrape fails.
 func ScrapeDuring(t testing.TB, s *Scraper) {
 	ctx, stop := context.WithCancel(t.Context())
 	t.Cleanup(stop)

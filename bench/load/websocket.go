@@ -10,14 +10,16 @@ import (
 	"net/http"
 )
 
-// Upgrade makes a WebSocket of a client's connection. The proxy carries only bytes after that, so neither side writes frames.
+// Upgrade performs the client's part of a WebSocket handshake. Afterwards, a proxy only relays bytes, so these helpers send raw data
+// without WebSocket frames.
 func Upgrade(conn net.Conn, host string) error {
 	_, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", host)
 	if err != nil {
 		return fmt.Errorf("ask for a WebSocket: %w", err)
 	}
-	res, err := http.ReadResponse(bufio.NewReader(conn), nil) // the backend says nothing more until the client has
+	// Discarding the buffered reader loses nothing, because the backend sends no data until the client does.
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return fmt.Errorf("ask for a WebSocket: %w", err)
 	}
@@ -34,14 +36,14 @@ func AcceptUpgrade(w http.ResponseWriter) (net.Conn, error) {
 		return nil, fmt.Errorf("accept a WebSocket: %w", err)
 	}
 	const response = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
-		"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n" // for the key that Upgrade sends; HAProxy checks it
+		"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n" // This value matches the key in Upgrade. HAProxy verifies it.
 	if _, err := io.WriteString(conn, response); err != nil {
 		return nil, errors.Join(fmt.Errorf("accept a WebSocket: %w", err), conn.Close())
 	}
 	return conn, nil
 }
 
-// Echo sends a message, and expects it back. It reads only after writing, so the message must fit into the buffers of the sockets.
+// Echo sends a message and checks that the backend echoes it. It only reads after writing, so the message must fit the socket buffers.
 func Echo(conn net.Conn, message []byte) error {
 	if _, err := conn.Write(message); err != nil {
 		return fmt.Errorf("send a message: %w", err)

@@ -1,6 +1,6 @@
-// Command overload is `make bench-overload`. It offers a proxy twice its connection capacity, and measures what the clients of
-// another Service notice. It also measures the fairness of the request queue. HAProxy runs the same cases for comparison.
-// See docs/performance.md.
+// Command overload implements `make bench-overload`. It floods a proxy with twice as many connections as it can hold, and measures the
+// effect on a well-behaved client of another Service (the "neighbour"). It also measures the fairness of the request queue.
+// HAProxy runs the same cases for comparison. See docs/performance.md.
 package main
 
 import (
@@ -17,18 +17,18 @@ import (
 	"headgate/test/kit/flood"
 )
 
-// plan says how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
 	headgate    string
 	protocols   []flood.Protocol
 	proxies     []string
 	workers     []int
-	connections int // of the whole host, to clients and backends together
-	// arrivals is how many connections a flood asks for each second. The benchmark is about connections, so this must leave CPU time
-	// to spare: the clients share the machine with the proxy, and both pay for each TLS handshake.
+	connections int // the proxy's capacity, for client and backend connections together
+	// arrivals is the flood's rate of new connections per second. It must be low enough that connections run out, not CPU time.
+	// The clients share the machine with the proxy, so each TLS handshake costs CPU twice.
 	arrivals int
 
-	// The durations of the measurements. That of a flood starts when all its clients have arrived.
+	// These are the durations of the measurements without and with a flood. A flood's time starts once all of its clients have arrived.
 	quiet, flood, haproxyFlood time.Duration
 	queuedRequests             int
 }
@@ -61,12 +61,12 @@ func main() {
 			if len(r.Floods) == 0 {
 				return err
 			}
-			return errors.Join(err, report(ctx, out, p, r)) // a case that has failed does not discard the others
+			return errors.Join(err, report(ctx, out, p, r)) // Report the completed cases even if another case failed.
 		},
 	}.Main())
 }
 
-// keepOnly makes a flag that reduces a list to one of its entries.
+// keepOnly returns a flag handler that reduces the list to the entry that the user names.
 func keepOnly[T any](list *[]T) func(string) error {
 	return func(text string) error {
 		for _, entry := range *list {
@@ -79,11 +79,11 @@ func keepOnly[T any](list *[]T) func(string) error {
 	}
 }
 
-// result is the RESULT line. Its first fields are the worst value, or the sum, of headgate's rows.
+// result is printed as JSON on the last line. The first five fields summarize headgate's floods, as the worst value or the sum.
 type result struct {
 	NeighbourOKPercent float64 `json:"neighbour_ok_percent"`
 	P99Ratio           float64 `json:"neighbour_p99_ratio"`
-	Moves              int     `json:"moves"`
+	Moves              int     `json:"moves"` // failovers of the virtual IP
 	Reloads            int     `json:"reloads"`
 	WebSocketsCut      int     `json:"websockets_cut"`
 

@@ -22,14 +22,16 @@ import (
 )
 
 const (
+	// These are the two kinds of overload: requests to a backend that never responds, and clients that never finish their requests.
 	hungService = "hung Service"
 	slowClients = "slow clients"
 
+	// The "neighbour" is a well-behaved client of a healthy Service. The benchmark measures how much an overload affects it.
 	neighbourInterval = 5 * time.Millisecond
 	neighbourTimeout  = time.Second
 )
 
-// bench is one proxy with a number of workers, on an Ethernet of its own.
+// bench is one test case: a proxy, a protocol and a number of workers. Each case has its own virtual network.
 type bench struct {
 	plan     plan
 	protocol flood.Protocol
@@ -39,9 +41,10 @@ type bench struct {
 	lab  *hosts.Lab
 	site *flood.Site
 	pod  *slowPod
-	pair []*hosts.Host // nil for HAProxy
+	pair []*hosts.Host // the two headgate hosts; nil for HAProxy
 }
 
+// floodRow is the result of one overload. OKPercent, P99 and QuietP99 (without overload) describe the neighbour's requests.
 type floodRow struct {
 	Protocol      string  `json:"protocol"`
 	Overload      string  `json:"overload"`
@@ -50,10 +53,10 @@ type floodRow struct {
 	OKPercent     float64 `json:"ok_percent"`
 	P99           float64 `json:"p99_ms"`
 	QuietP99      float64 `json:"quiet_p99_ms"`
-	CPUPercent    int     `json:"cpu_percent"` // of the whole machine; near 100, the row says nothing about connections
-	TurnedAway    int64   `json:"turned_away"`
+	CPUPercent    int     `json:"cpu_percent"` // of the machine; near 100, CPU was the bottleneck instead of connections
+	TurnedAway    int64   `json:"turned_away"` // attempts of the flood that were rejected or failed
 	WebSocketsCut int     `json:"websockets_cut"`
-	Moves         int     `json:"moves"`
+	Moves         int     `json:"moves"` // failovers of the virtual IP
 	Reloads       int     `json:"reloads"`
 }
 
@@ -97,8 +100,8 @@ func idleCPUSeconds(t testing.TB) float64 {
 	return (stat.CPUTotal.Idle + stat.CPUTotal.Iowait) / float64(len(stat.CPU))
 }
 
-// growFileTable makes room for so many open files now. Linux blocks new sockets while it enlarges the table of a process with
-// threads, which would count against the first proxy that is measured.
+// growFileTable enlarges the process's file descriptor table in advance. While Linux enlarges that table for a multithreaded process,
+// opening a socket blocks. That delay would otherwise be blamed on the first proxy that is measured.
 func growFileTable(files int) error {
 	fd, err := unix.FcntlInt(uintptr(unix.Stderr), unix.F_DUPFD_CLOEXEC, files)
 	if err != nil {
@@ -107,6 +110,7 @@ func growFileTable(files int) error {
 	return unix.Close(fd)
 }
 
+// runInto returns a function that runs the test case and appends its results to r.
 func (b *bench) runInto(r *result) func(testing.TB) {
 	return func(t testing.TB) {
 		b.lab = hosts.New(t)
@@ -118,7 +122,7 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 			b.startHAProxy(t)
 		}
 		b.awaitService(t)
-		if b.proxy != haproxyName && b.protocol == b.plan.protocols[0] { // a queue needs maxconn
+		if b.proxy != haproxyName && b.protocol == b.plan.protocols[0] { // Untuned HAProxy is skipped, and one protocol is enough.
 			r.Queues = append(r.Queues, b.measureQueue(t))
 		}
 		runtime.GC()
@@ -140,7 +144,7 @@ func (b *bench) floodDuration() time.Duration {
 	return b.plan.haproxyFlood
 }
 
-// client connects from the first address of the benchmark.
+// client returns the client for the flood. Its source IP differs from the neighbour's.
 func (b *bench) client() flood.Client {
 	port := ":443"
 	if b.protocol == flood.HTTP1 {
@@ -190,7 +194,7 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// floodClients returns how many clients, or HTTP/2 streams, ask for twice the capacity.
+// floodClients returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
 func (b *bench) floodClients(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
 		return b.plan.connections // each also takes a connection to the backend
@@ -198,7 +202,7 @@ func (b *bench) floodClients(overload string) int {
 	return 2 * b.plan.connections
 }
 
-// offer adds the clients evenly over the flood's retry period.
+// rampUp starts the flood's clients at an even rate over the period f.RetryAfter.
 func (b *bench) offer(ctx context.Context, f *flood.Flood, overload string) {
 	clients := b.floodClients(overload)
 	group := 1
@@ -232,10 +236,10 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	// A client that is turned away returns after this time too, so the rate of arrivals stays about the same.
+	// buildUp is the time until all clients have arrived. A rejected client retries after the same time, which keeps the rate steady.
 	buildUp := time.Duration(2*b.plan.connections) * time.Second / time.Duration(b.plan.arrivals)
 	if b.protocol == flood.HTTP1 {
-		buildUp /= 3 // there are no handshakes to pay for
+		buildUp /= 3 // Without TLS handshakes, the CPU allows a faster rate.
 	}
 	f := &flood.Flood{RetryAfter: buildUp}
 	var offering sync.WaitGroup

@@ -23,8 +23,9 @@ const (
 	tunedHAProxyName = "HAProxy, tuned"
 )
 
-// startHeadgate starts a pair of hosts that share the VIP, with the default failure detection.
+// startHeadgate starts two headgate hosts that share a virtual IP (VIP), with the default failure detection.
 func (b *bench) startHeadgate(t testing.TB) {
+	// This script logs each state change of the VIP, so that failovers can be counted.
 	notify := b.lab.Path("notify")
 	product.Must(t, os.WriteFile(notify, []byte("#!/bin/sh\necho \"$3\" >>\"$0.log\"\n"), 0o700))
 	b.lab.VIP = fmt.Sprintf("notify: [%q]", notify)
@@ -35,7 +36,7 @@ func (b *bench) startHeadgate(t testing.TB) {
 	for _, host := range b.pair {
 		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
 		load.ScrapeDuring(t, &load.Scraper{Address: host.Metrics, Dial: host.Namespace.Dial})
-		// Give the proxy the priority that its systemd unit gives it. HAProxy inherits the same from this process.
+		// Give nginx the CPU priority that it has under systemd. HAProxy inherits the same priority from this process.
 		master := host.Settle(t).Proxy.MasterPID
 		for _, pid := range append(product.Children(t, master), master) {
 			product.Must(t, stage.Put(pid, stage.First))
@@ -45,7 +46,7 @@ func (b *bench) startHeadgate(t testing.TB) {
 	b.lab.MoveVIP(b.pair[0])
 }
 
-// disturbances returns how often a host has taken the VIP or reloaded nginx so far.
+// countMovesAndReloads returns the numbers of VIP takeovers and nginx reloads so far. Both are 0 for HAProxy.
 func (b *bench) disturbances(t testing.TB) (moves, reloads int) {
 	if b.pair == nil {
 		return 0, 0
@@ -56,7 +57,8 @@ func (b *bench) disturbances(t testing.TB) (moves, reloads int) {
 	return strings.Count(product.Read(t, b.lab.Path("notify.log")), "MASTER"), reloads
 }
 
-// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. Its maxconn counts only the clients' connections.
+// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. maxconn is half the capacity, because it only counts client
+// connections. The tuned variant also limits the hung Service to 3/4 of maxconn, and each client IP to 7/8.
 func (b *bench) haproxyConfig(certificate string) string {
 	maxconn := b.plan.connections / 2
 	var perClient, perService string
@@ -90,7 +92,7 @@ backend queued.test
 `, b.workers, maxconn, certificate, perClient, b.site.HungAddress, perService, b.site.HealthyAddress, b.pod.address, podLimit)
 }
 
-// startHAProxy starts one host that has the address of the VIP.
+// startHAProxy starts HAProxy on a single host, at the address that headgate would use as its VIP.
 func (b *bench) startHAProxy(t testing.TB) {
 	certificate := product.Issue(t, nil, "edge", "healthy.test")
 	product.Replace(t, b.lab.Path("edge.pem"), string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))

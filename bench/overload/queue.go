@@ -12,14 +12,15 @@ import (
 	"headgate/test/kit/flood"
 )
 
+// In the queue benchmark, many clients compete for one slow pod. The proxy must queue the requests that exceed the pod's limit.
 const (
-	queued       = "queued" // the name of the application
-	podLimit     = 4
+	queued       = "queued" // name of the application
+	podLimit     = 4        // concurrent requests that the proxy may send to the pod
 	podWork      = 20 * time.Millisecond
 	queueClients = 100
 )
 
-// slowPod is a backend that records the most requests that it has had at once.
+// slowPod is a backend that records its peak number of concurrent requests.
 type slowPod struct {
 	address string
 
@@ -44,6 +45,7 @@ func (p *slowPod) addActive(change int) {
 	p.peak = max(p.peak, p.active)
 }
 
+// queueRow is one proxy's result. Fewest and Most are the lowest and highest number of successful requests of any client.
 type queueRow struct {
 	Proxy   string `json:"proxy"`
 	Workers int    `json:"workers"`
@@ -53,7 +55,8 @@ type queueRow struct {
 	Peak    int    `json:"pod_peak"`
 }
 
-// measureQueue lets each client ask again as soon as it has a response. A first-come, first-served queue gives all the same number.
+// measureQueue has each client send its next request as soon as it gets a response. With a fair (FIFO) queue, all clients complete
+// about the same number of requests.
 func (b *bench) measureQueue(t testing.TB) queueRow {
 	served := make([]int, queueClients)
 	var sent atomic.Int64

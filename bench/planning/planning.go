@@ -1,5 +1,5 @@
-// Package planning times gateway/reach for a large cluster, for `make bench-reach`. Kernel and prober are played: nothing touches the
-// network.
+// Package planning is a part of `make bench-reach`. It times the planner in gateway/reach, which computes the IP routes to pods, for a
+// large cluster. The kernel and the reachability probes are simulated, so nothing touches the network.
 package planning
 
 import (
@@ -22,17 +22,17 @@ const (
 	changesOfARun  = 50
 )
 
-// Figures are times of one plan and of choosing the peers that it affects.
+// Results holds the times to compute a plan and to reselect the endpoints of the affected backends.
 type Figures struct {
-	FullMs     figure.Spread `json:"fullMs"`
+	FullMs     figure.Spread `json:"fullMs"`     // planning from scratch
 	EndpointMs figure.Spread `json:"endpointMs"` // one endpoint has changed
 	NodeMs     figure.Spread `json:"nodeMs"`     // one Node has changed
 	Routes     int           `json:"routes"`
-	// Churn counts the changes after which the routes were different. None of them gives a cause for that.
+	// Churn counts the changes after which the routes differed. It should be 0, because none of the changes needs a new route.
 	Churn int `json:"churn"`
 }
 
-// Measure plans from scratch so many times, each followed by changes.
+// Measure performs the given number of runs. Each run plans from scratch, and then applies a series of pod and node changes.
 func Measure(runs int) Figures {
 	var f Figures
 	var full, endpoint, node []float64
@@ -100,7 +100,7 @@ func newCluster() *cluster {
 	return &cluster{in: in, planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}}
 }
 
-// time does what a pass of the daemon does, and returns milliseconds.
+// timeReplan updates the plan as the daemon would, and returns the duration in milliseconds. changed is a modified backend, or nil.
 func (c *cluster) time(changed *reach.Backend) float64 {
 	start, old := time.Now(), c.plan.Table
 	if changed != nil {
@@ -117,7 +117,7 @@ func (c *cluster) time(changed *reach.Backend) float64 {
 	return figure.Milliseconds(time.Since(start))
 }
 
-// answer installs all routes and lets all probes succeed.
+// simulateHealthyNetwork tells the planner that all of its routes are installed and all of its probes have succeeded.
 func (c *cluster) answer() {
 	c.in.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 	for _, r := range c.plan.Desired.Routes {
@@ -129,7 +129,7 @@ func (c *cluster) answer() {
 	}
 }
 
-// replacePod moves a pod that is being probed to another node: the most that one endpoint can cause.
+// replacePod moves a pod that is a probe target to another node. That is the most expensive change of a single endpoint.
 func (c *cluster) replacePod(i int) *reach.Backend {
 	b := *c.in.Backends.Slice()[i]
 	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, 200)})

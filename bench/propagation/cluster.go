@@ -9,23 +9,24 @@ import (
 )
 
 const (
-	// services that the routes share, each with servicePeers endpoints.
+	// The routes are spread over these background Services.
 	services, servicePeers = 200, 4
-	// firstPeer leaves the first addresses to the probed service.
+	// firstBackgroundEndpoint is an offset that keeps the lower endpoint addresses free for the probed Service.
 	firstPeer = 2500
 )
 
-// The probed service has one endpoint at a time: one of two backends that say who they are.
+// probedService is the Service whose changes are timed. Its only endpoint alternates between endpointA and endpointB.
+// Each backend responds with its own address, so a client can tell when a change has taken effect.
 const probed = "probed"
 
-// bedOfRoutes is the cluster and how many routes it has so far.
+// growingCluster is an API server to which the benchmark adds more and more routes.
 type bedOfRoutes struct {
 	*cluster.Cluster
 	peerA, peerB string
-	routes       int
+	routes       int // current number of routes (Ingress paths)
 }
 
-// startCluster starts the API server with what every size has: a class and services.
+// startCluster starts the API server, and creates the IngressClass and the Services, but no routes yet.
 func startCluster(ctx context.Context, s *stage.Stage, binary string) (*bedOfRoutes, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: binary})
 	if err != nil {
@@ -42,15 +43,15 @@ func startCluster(ctx context.Context, s *stage.Stage, binary string) (*bedOfRou
 	if err != nil {
 		return nil, fmt.Errorf("make the services: %w", err)
 	}
-	return b, c.Service(ctx, probed, b.peerA) //nolint:wrapcheck // it says what it made
+	return b, c.Service(ctx, probed, b.peerA) //nolint:wrapcheck // the error already has context
 }
 
-// grow adds Ingresses until the cluster has that many routes. The first one leads to the probed service.
+// growTo adds Ingresses until the cluster has at least the given number of routes. The first Ingress leads to the probed Service.
 func (c *bedOfRoutes) grow(ctx context.Context, routes int) error {
 	from := c.routes / cluster.PathsPerIngress
 	more := (routes - c.routes + cluster.PathsPerIngress - 1) / cluster.PathsPerIngress
 	c.routes += more * cluster.PathsPerIngress
-	return cluster.Each(ctx, more, func(ctx context.Context, i int) error { //nolint:wrapcheck // Create did
+	return cluster.Each(ctx, more, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
 		n := from + i
 		service := fmt.Sprintf("s%d", n%services)
 		if n == 0 {
