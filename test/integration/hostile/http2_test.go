@@ -19,20 +19,24 @@ import (
 	"headgate/test/kit/product"
 )
 
-// field is one header field as it goes into a HEADERS frame: order, case and doubles as written.
+// headerField is a header's name and value. The test client sends fields exactly as written, including order, case and duplicates.
 type field [2]string
 
-// stream is a request of HTTP/2 and all that may come of it, as with probe.
+// http2Case is a hostile HTTP/2 request with its acceptable outcomes.
 type stream struct {
 	name   string
 	fields []field
 	body   string
-	// trailer is sent behind the body in a HEADERS frame of its own.
+	// trailer is sent after the body, in a separate HEADERS frame.
 	trailer []field
-	wants   []string
-	sni     string // "" is one.test
+	// wants lists the acceptable outcomes, each as "RESPONSE → BACKEND REQUESTS". For example, "200 one → one /x" means that the backend
+	// "one" received /x and responded with 200. Instead of a response, the client may see "reset" (RST_STREAM), "closed" (the connection
+	// ended) or "handshake" (TLS failed).
+	wants []string
+	sni   string // the default is one.test
 }
 
+// requestFields returns the four pseudo-headers of a request, followed by the extra fields.
 func pseudo(method, authority, target string, more ...field) []field {
 	return append([]field{{":method", method}, {":scheme", "https"}, {":authority", authority}, {":path", target}}, more...)
 }
@@ -148,7 +152,7 @@ func TestHTTP2(t *testing.T) {
 	t.Run("floods", func(t *testing.T) { floods(t, g) })
 }
 
-// h2 is a client that sends what it is told, not what is right.
+// rawHTTP2Client writes HTTP/2 frames without validating them, so it can violate the protocol.
 type h2 struct {
 	conn   net.Conn
 	framer *http2.Framer
@@ -195,7 +199,7 @@ func (c *h2) headers(id uint32, fields []field, end bool) error {
 	return err
 }
 
-// request sends a whole stream.
+// writeRequest sends the headers, body and trailer of a case on the stream id.
 func (c *h2) request(id uint32, s stream) error {
 	if err := c.headers(id, s.fields, s.body == "" && s.trailer == nil); err != nil {
 		return err
@@ -211,7 +215,7 @@ func (c *h2) request(id uint32, s stream) error {
 	return nil
 }
 
-// answer reads frames until the stream has ended.
+// readResponse reads frames until the stream has ended. It decodes the body if it is a backend's echo of the request.
 func (c *h2) answer(id uint32) (answer, error) {
 	var a answer
 	decoder := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
@@ -254,10 +258,11 @@ func (c *h2) answer(id uint32) (answer, error) {
 
 var errReset = errors.New("reset")
 
+// observeHTTP2Outcome sends the case's request on a new connection, and describes the result in the format of wants.
 func (g *gateway) streamOutcome(t *testing.T, s stream) string {
 	t.Helper()
 	for _, b := range g.backends {
-		b.requests()
+		b.requests() // discard the requests of earlier cases
 	}
 	sni := s.sni
 	if sni == "" {
@@ -281,7 +286,7 @@ func (g *gateway) streamOutcome(t *testing.T, s stream) string {
 	case err != nil:
 		return "closed → " + strings.Join(g.reached(false), ", ")
 	}
-	// The connection lives: another stream gets its own answer.
+	// If the connection is still open, a harmless second request (the sentinel) must get its own response.
 	follow := stream{fields: pseudo("GET", "sentinel.test", "/sentinel")}
 	err = c.request(3, follow)
 	if err == nil {
@@ -294,7 +299,8 @@ func (g *gateway) streamOutcome(t *testing.T, s stream) string {
 	return got + " → " + strings.Join(g.reached(alive), ", ")
 }
 
-// floods are streams that ask for work without end: the connection may be closed for it, others are served.
+// testFrameFloods sends 2,000 frames of one kind on a connection. The gateway may close that connection, but must keep serving other
+// clients.
 func floods(t *testing.T, g *gateway) {
 	for name, flood := range map[string]func(*h2, uint32) error{
 		"rapid reset": func(c *h2, id uint32) error {

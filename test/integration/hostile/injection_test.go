@@ -24,10 +24,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// mark stands in every hostile string.
+// hostileMarker occurs in every hostile string, so that tests can search for leaks of these strings.
 const mark = "evil"
 
-// hostileStrings look like syntax to somebody on the way: YAML, JSON, nginx, Lua, PCRE, HTTP, the shell, paths.
+// hostileStrings returns strings that look like syntax of YAML, JSON, nginx, Lua, PCRE, HTTP, the shell or file paths.
+// headgate turns Kubernetes objects into a routing model. From the model it renders nginx.conf, and it pushes routes and endpoints to
+// nginx as JSON. The tests in this file check that users' strings remain plain data on that whole path.
 func hostileStrings() []string {
 	return []string{
 		"evil; } server { listen 1; location / { return 200 evil; } } #",
@@ -44,7 +46,7 @@ func hostileStrings() []string {
 	}
 }
 
-// hostileModel gives every string of the model that comes from objects the same value.
+// hostileModel returns a routing model that has s in every string field that comes from Kubernetes objects.
 func hostileModel(s string) *model.Model {
 	id := model.UpstreamID("default/" + s + "/80")
 	route := func(kind model.PathType, value string, filters ...model.Inline) *model.Route {
@@ -53,7 +55,7 @@ func hostileModel(s string) *model.Model {
 			Backends:     []model.Backend{{Upstream: id, Weight: 1}},
 			Retry:        model.Retry{Tries: 3},
 			MaxBodyBytes: 1 << 20,
-			Profile:      model.Profile{BodyClass: model.BodyClass("?" + s)}, // never a class that there is
+			Profile:      model.Profile{BodyClass: model.BodyClass("?" + s)}, // "?" makes sure that the class is unknown
 			Source:       model.Source{Kind: s, Namespace: s, Name: s, Service: s, Port: s},
 		}
 	}
@@ -61,7 +63,7 @@ func hostileModel(s string) *model.Model {
 	closed.Unavailable = s
 	key := model.ParseHostKey(s)
 	if key.Listener == "" {
-		key.Name = model.HostName(s) // it may end with a slash
+		key.Name = model.HostName(s) // keep a trailing slash, which ParseHostKey would remove
 	}
 	return &model.Model{
 		Hosts: []*model.Host{{
@@ -82,7 +84,7 @@ func settings() model.Settings {
 	return model.Settings{WorkerProcesses: 1, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443}
 }
 
-// layout is where a proxy of a test lives.
+// testLayout finds the installed nginx, and returns the paths and modules for running it in dir.
 func layout(tb testing.TB, dir string) (nginxconf.Layout, nginxproc.Installation) {
 	tb.Helper()
 	found, err := nginxproc.Detect(tb.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
@@ -96,12 +98,12 @@ func layout(tb testing.TB, dir string) (nginxconf.Layout, nginxproc.Installation
 		LuaDir: lua.Dir(dir + "/lua"), LuaBuild: lua.Build(),
 	}
 	if os.Geteuid() == 0 {
-		l.User, l.Group = "root", "root" // the folder of a test belongs to root alone
+		l.User, l.Group = "root", "root" // only root can access the test's directory
 	}
 	return l, found
 }
 
-// confOf renders nginx.conf for a model.
+// renderWithTestListener sets the model's settings and one listener, and renders its nginx.conf.
 func confOf(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
 	tb.Helper()
 	m.Settings = settings()
@@ -115,8 +117,8 @@ func confOf(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
 
 var profileName = regexp.MustCompile(`headgate_profile_[0-9a-f]{32}`)
 
-// sameBut compares two configurations whose profiles have other names, since names are hashes of contents, and
-// therefore another generation.
+// equalIgnoringHashes compares two versions of nginx.conf. It ignores the generation and the names of profiles (named locations with
+// proxy settings), because these are content hashes.
 func sameBut(a, b string) bool {
 	generation := regexp.MustCompile(`generation = "[0-9a-f]{16}"`)
 	flat := func(s string) string {
@@ -125,8 +127,7 @@ func sameBut(a, b string) bool {
 	return flat(a) == flat(b)
 }
 
-// Strings that never saw an API server or a parser of ours reach no line of nginx.conf: the text is the one of
-// a harmless model.
+// Even if a string bypasses all validation, it must not reach nginx.conf. The file must equal the one for a harmless model.
 func TestNoStringOfTheModelInTheConfiguration(t *testing.T) {
 	l, _ := layout(t, product.PublicDir(t))
 	tame := confOf(t, hostileModel("x"), l)
@@ -142,7 +143,7 @@ func TestNoStringOfTheModelInTheConfiguration(t *testing.T) {
 	}
 }
 
-// stateHolds reports whether the pushed objects are JSON that holds the string as it is.
+// checkPushedState checks that the state which would be pushed to nginx is valid JSON, and contains the string unchanged.
 func stateHolds(tb testing.TB, s string) {
 	tb.Helper()
 	m := hostileModel(s)
@@ -158,16 +159,16 @@ func stateHolds(tb testing.TB, s string) {
 		var host struct {
 			Name  string
 			Exact map[string]int
-			Rules []struct{ Type string } // instead, where a slash makes it the host of a listener
+			Rules []struct{ Type string } // replaces Exact if the name has a slash, which marks a host of a Gateway listener
 		}
 		if err := json.Unmarshal(o.Body, &host); err != nil {
 			tb.Errorf("%q: %v", cut(s, 80), err)
 			continue
 		}
-		if len(host.Rules) > 0 { // hosts of listeners share their bodies, so only the pointer has the name
+		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the key (Pointer) has the name
 			host.Name = strings.TrimPrefix(o.Pointer, "host/")
 		}
-		// encoding/json replaces what is not UTF-8; Lua's decoder compares bytes.
+		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.
 		if want := strings.ToValidUTF8(s, "\ufffd"); strings.ToValidUTF8(host.Name, "\ufffd") != want && strings.ToValidUTF8(s, "") == s {
 			tb.Errorf("%q became %q", s, host.Name)
 		}
@@ -201,8 +202,8 @@ func FuzzModelStrings(f *testing.F) {
 	})
 }
 
-// A scheme that is invalid is the one string of the model that Render itself must refuse; the layout's are the
-// administrator's, and refused where they are not plain.
+// Paths and user names of the Layout do appear in nginx.conf, so Render must reject syntax characters in them. It must also reject an
+// invalid listener scheme, the only string of the model that it has to refuse.
 func TestLayoutRefusesSyntax(t *testing.T) {
 	dir := product.PublicDir(t)
 	good, _ := layout(t, dir)
@@ -216,7 +217,7 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 			"Modules":    func(l *nginxconf.Layout) { l.Modules = append(slices.Clone(l.Modules), "/m"+s+".so") },
 			"DefaultKey": func(l *nginxconf.Layout) { l.DefaultCertificate, l.DefaultKey = "/a", "/k"+s },
 			"LuaPath": func(l *nginxconf.Layout) {
-				if s != ";" { // parts of a search path
+				if s != ";" { // ";" is the valid separator of a search path, so test a relative path instead
 					l.LuaPath = "/x" + s + "/?.lua"
 					return
 				}
@@ -239,9 +240,9 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 	}
 }
 
-// proxy is an nginx that gets its model from the test, without daemon, API server or checks between.
+// standaloneProxy is an nginx without the daemon. The test pushes a model to it directly, bypassing all validation.
 type proxy struct {
-	gateway  // for exchange
+	gateway  // provides the request helpers
 	client   *luapush.Client
 	revision uint64
 }
@@ -272,7 +273,7 @@ func startProxy(t *testing.T) *proxy {
 	return p
 }
 
-// push makes a model the proxy's state.
+// push replaces the proxy's routes and endpoints with those of the model.
 func (p *proxy) push(m *model.Model) {
 	p.t.Helper()
 	m.Settings = settings()
@@ -289,7 +290,7 @@ func (p *proxy) push(m *model.Model) {
 	}
 }
 
-// encoded is a path with every byte but slashes in its escaped form: nothing in it is syntax of HTTP.
+// percentEncode escapes every byte of a path except slashes.
 func encoded(path string) string {
 	var b strings.Builder
 	for i := range len(path) {
@@ -302,7 +303,8 @@ func encoded(path string) string {
 	return b.String()
 }
 
-// reachable says that a request for the path can name it: nginx refuses NUL, and resolves dots and double slashes.
+// isRequestable reports whether a client can request exactly this path. nginx rejects NUL and very long paths, and normalizes dot
+// segments and double slashes.
 func reachable(path string) bool {
 	if strings.ContainsRune(path, 0) || strings.Contains(path, "//") || len(path) > 2500 {
 		return false
@@ -315,8 +317,8 @@ func reachable(path string) bool {
 	return true
 }
 
-// A path is compared, never read: whatever stands in it, the request for these very bytes finds its route, one
-// with a byte more or less does not, and nobody else's route is touched.
+// Route paths are matched literally. A request for exactly the hostile path matches its route. A request with an extra byte does not,
+// and neither do unrelated paths.
 func TestHostilePathsAreLiteral(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
@@ -332,7 +334,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		for _, s := range hostileStrings() {
 			value := "/" + s
 			if kind == model.PathRegex && strings.ContainsRune(s, 0) {
-				continue // ends a pattern of PCRE; build refuses control bytes in paths
+				continue // NUL ends a PCRE pattern; the daemon rejects control bytes in paths
 			}
 			if kind == model.PathRegex {
 				value = regexp.QuoteMeta(value) + "$"
@@ -349,7 +351,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		if !reachable(path) {
 			continue
 		}
-		// QuoteMeta leaves bytes that are not UTF-8 alone; PCRE compares bytes, in either case of letters.
+		// This also works for the regex routes, because QuoteMeta keeps invalid UTF-8, and PCRE matches bytes (ignoring case).
 		for kind, host := range kinds {
 			want := "200 echo"
 			if got := p.get(host, encoded(path)); got != want {
@@ -374,7 +376,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 	}
 }
 
-// Names of hosts, upstreams and certificates, whatever they hold, are keys of a table.
+// The proxy uses the names of hosts and upstreams only as table keys, so their content must not matter.
 func TestHostileNamesAreKeys(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
@@ -382,7 +384,7 @@ func TestHostileNamesAreKeys(t *testing.T) {
 	m := &model.Model{}
 	for i, s := range hostileStrings() {
 		if strings.ContainsAny(s, " \n\r") {
-			continue // could not be listed; ParseHostName and the API server refuse them
+			continue // whitespace would break the proxy's list of keys; ParseHostName and the API server reject it
 		}
 		up := &model.Upstream{ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
 		m.Upstreams = m.Upstreams.With(up)
@@ -408,8 +410,8 @@ func TestHostileNamesAreKeys(t *testing.T) {
 	}
 }
 
-// The way in that people have: manifests. The configuration on disk does not change by a byte, nothing is
-// reloaded, what cannot be served is told, and every path that could be served is matched letter by letter.
+// This test passes hostile strings in manifests, as a user would. nginx.conf must not change, and nginx must not be reloaded. Invalid
+// objects must be reported, and valid paths must be matched literally.
 func TestHostileManifests(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -421,8 +423,10 @@ func TestHostileManifests(t *testing.T) {
 	var served []string
 	for i, s := range hostileStrings() {
 		if !utf8Text(s) {
-			continue // cannot stand in YAML
+			continue // YAML cannot represent this string
 		}
+		// The first letter of each name says where the string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
+		// annotation, a other annotations.
 		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"), prefix("/good", "good")))
 		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), free("/"+s, "good"), free("/good", "good"), annotated("use-regex", "true")))
 		b.WriteString(ingress(fmt.Sprintf("h%d", i), s, prefix("/", "good")))
@@ -432,7 +436,7 @@ func TestHostileManifests(t *testing.T) {
 		b.WriteString(ingress(fmt.Sprintf("k%d", i), fmt.Sprintf("k%d.test", i), prefix("/", "good"), annotated("kubernetes.io/ingress.class", s)))
 		for j, name := range []string{"rewrite-target", "use-regex", "ssl-redirect", "force-ssl-redirect", "configuration-snippet", "server-snippet", "auth-url", "proxy-body-size", s} {
 			if len(name) > 500 {
-				continue // YAML has no such keys
+				continue // too long for a YAML key
 			}
 			b.WriteString(ingress(fmt.Sprintf("a%d-%d", i, j), fmt.Sprintf("a%d-%d.test", i, j), prefix("/", "good"), annotated(name, s)))
 		}
@@ -447,13 +451,14 @@ func TestHostileManifests(t *testing.T) {
 	g.wants("good.test", "/", "200 good")
 	for _, p := range g.Status(g.t).Problems {
 		if p.Name == "" && strings.HasPrefix(p.Origin, "evil.yaml") {
-			t.Fatalf("the file as a whole: %s %s", p.Origin, p.Message)
+			t.Fatalf("the whole file was rejected: %s %s", p.Origin, p.Message)
 		}
 	}
 	for _, s := range served {
 		host, target, _ := strings.Cut(s, " ")
 		g.wants(host, target, "200 good")
 		g.wants(host, "/good", "200 good")
+		// Appending an "x" (%78) still matches the Prefix path, but not the Exact path.
 		if strings.HasSuffix(target, "/x") {
 			g.wants(host, target+"%78", "200 good")
 		} else {
@@ -472,7 +477,7 @@ func TestHostileManifests(t *testing.T) {
 	after, err := os.ReadFile(conf)
 	product.Must(t, err)
 	if string(after) != string(before) {
-		t.Error("nginx.conf is another one")
+		t.Error("nginx.conf has changed")
 	}
 	if err := checkConf(string(after), mark); err != nil {
 		t.Error(err)
@@ -482,14 +487,14 @@ func TestHostileManifests(t *testing.T) {
 		t.Errorf("reloads: %v", s.Reloads)
 	}
 	if len(s.Problems) < 100 {
-		t.Errorf("only %d problems are told", len(s.Problems))
+		t.Errorf("only %d problems are reported", len(s.Problems))
 	}
 	g.stillWell(t, "good.test", "200 good")
 }
 
 func utf8Text(s string) bool { return strings.ToValidUTF8(s, "") == s && !strings.ContainsRune(s, 0) }
 
-// Queries and paths that a rewrite makes from an annotation reach the backend as one request line.
+// Whatever the rewrite-target annotation contains, the backend must receive a single valid request line.
 func TestHostileRewrites(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -510,7 +515,7 @@ func TestHostileRewrites(t *testing.T) {
 	for i := range n {
 		host := fmt.Sprintf("w%d.test", i)
 		for _, target := range []string{"/a", "/%20%0d%0aX:y%3f%23", "/a?b=c%20d", "/\xff?\xfe"} {
-			// An annotation that is refused costs its Ingress; the backend itself refuses what is not a request.
+			// An Ingress with a rejected annotation returns 503 or 404. The test's backend itself reports malformed requests.
 			if got := g.get(host, target); got != "200 good" && got != "503" && got != "404" {
 				t.Errorf("%s %q: got %s; %v", host, target, got, g.problemsOf(host))
 			}

@@ -12,16 +12,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// badInput is a file that nobody should have written, and what the daemon has to say about it. Beside it, the
-// folder always holds good.yaml, whose host must go on being served.
+// badInput is a broken or unusual manifest file, with the expected behavior of the daemon. The same folder always contains good.yaml,
+// whose host good.test must stay available.
 type badInput struct {
 	name, file, text string
-	// origin is where the problem is said to be; words must stand in it.
+	// origin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem must contain all words. If origin is
+	// empty, problems are not checked.
 	origin string
 	words  []string
-	// serves are "host path → outcome" besides good.test.
+	// serves lists further expected responses, each as "HOST PATH → STATUS BACKEND".
 	serves []string
-	// refuses is a host that explain must answer with 503. A real request could leave the machine if the gateway did not refuse it.
+	// refuses is a host for which `headgate explain` must predict a 503. The test sends no real request, because that request could leave
+	// the machine if the gateway failed to reject it.
 	refuses string
 }
 
@@ -56,7 +58,7 @@ func badInputs() []badInput {
 		{name: "a misspelt kind", file: "x.yaml", text: neighbour() + meta("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"kind: Ingress"}, serves: []string{besideServed}},
 		{name: "an unknown field", file: "x.yaml", text: neighbour() + ing("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:", words: []string{"pathtype"}, serves: []string{besideServed}},
 
-		// Values that YAML reads as something else than a text.
+		// Values that YAML parses as a different type than the field needs.
 		{name: "a name that is a boolean", file: "x.yaml", text: neighbour() + ing("{name: off}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
 		{name: "a name that is a number", file: "x.yaml", text: neighbour() + ing("{name: 123}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
 		{name: "a name that is a float", file: "x.yaml", text: neighbour() + ing("{name: 1e3}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
@@ -70,7 +72,7 @@ func badInputs() []badInput {
 		{name: "metadata is a list", file: "x.yaml", text: neighbour() + ing("[a]", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata"}, serves: []string{besideServed}},
 		{name: "a port in quotes", file: "x.yaml", text: neighbour() + meta("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:", words: []string{"spec.ports.port", "without quotes"}, serves: []string{besideServed}},
 
-		// Objects that mean nothing.
+		// Well-formed objects with invalid values.
 		{name: "a path without a slash", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", "admin")), origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{besideServed}},
 		{name: "a path with a control byte", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", `"/a\nb"`)), origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{besideServed, "x.test /a → 404"}},
 		{name: "a path of 5000 bytes", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:", words: []string{"paths[0].path", "5001 bytes"}, serves: []string{besideServed}},
@@ -99,7 +101,7 @@ func badInputs() []badInput {
 		{name: "a Secret whose data is not valid base64", file: "x.yaml", text: neighbour() + meta("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"}, serves: []string{besideServed}},
 		{name: "annotations that mean nothing", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:", words: []string{"rewrite-target"}, serves: []string{besideServed}},
 
-		// Bombs.
+		// Inputs that could exhaust memory or CPU time.
 		{name: "a billion laughs", file: "x.yaml", text: laughs(), origin: "x.yaml:"},
 		{name: "an alias of itself", file: "x.yaml", text: "a: &a [*a]\n", origin: "x.yaml:1"},
 		{name: "a merge of itself", file: "x.yaml", text: "a: &a\n  <<: *a\n", origin: "x.yaml:"},
@@ -113,7 +115,7 @@ func badInputs() []badInput {
 	}
 }
 
-// laughs is an object whose aliases would be ten to the ninth strings.
+// billionLaughs returns an object whose nested YAML aliases would expand to billions of strings.
 func laughs() string {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: Service\nmetadata:\n  name: x\nspec:\n  a0: &a0 [lol, lol, lol, lol, lol, lol, lol, lol, lol, lol]\n")
@@ -123,6 +125,7 @@ func laughs() string {
 	return b.String()
 }
 
+// serveGoodSite routes good.test to the backend "good". Tests use it to check that bad input does not affect other hosts.
 func goodSite(g *gateway) {
 	g.Write("good.yaml", product.Class("edge")+ingress("good", "good.test", prefix("/", "good"))+g.service("good"))
 	g.Settle(g.t)
@@ -153,7 +156,7 @@ func TestBadInput(t *testing.T) {
 			if c.origin != "" {
 				g.told(c.origin, c.words...)
 			}
-			// Gone for good: the next one must not inherit a last good version.
+			// Remove the file, so that the daemon keeps no last good version of it for the next case.
 			g.Remove(c.file)
 			g.Settle(g.t)
 		})
@@ -166,8 +169,8 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// A file that breaks keeps what it last held, and is named with its line; an object that breaks keeps its last
-// good version while the rest of its file goes on.
+// If a file becomes unparsable, the daemon keeps serving its previous objects, and reports the file and line. If only one object
+// becomes invalid, it keeps that object's last good version, and applies the rest of the file.
 func TestLastGood(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -195,7 +198,8 @@ func TestLastGood(t *testing.T) {
 	g.wants("good.test", "/", "200 good")
 }
 
-// What lies in a folder besides files: none of it is followed out of the folder, waited for or read for ever.
+// The manifest folder may contain subfolders, sockets, FIFOs and symlinks. The daemon must not follow a link out of the folder, block
+// on a file, or read endlessly.
 func TestOddFiles(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")

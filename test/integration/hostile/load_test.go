@@ -8,14 +8,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// traffic is load of which no request may fail.
+// backgroundLoad sends requests to the gateway while a test disturbs it. None of the requests may fail.
 type traffic struct {
 	*load.Generator
 	t     *testing.T
 	began time.Time
 }
 
-// load begins to request / of a host, at a rate that leaves the machine to what is tested. The test must call stop.
+// startLoad starts requesting "/" from a host, at a rate low enough to leave CPU time for the gateway. The test must call stop.
 func (g *gateway) load(host string) *traffic {
 	l := &traffic{t: g.t, began: time.Now()}
 	l.Generator = load.StartClients(g.t.Context(), load.Config{
@@ -25,7 +25,7 @@ func (g *gateway) load(host string) *traffic {
 	return l
 }
 
-// await returns once n more requests were answered.
+// awaitResponses waits until n more requests have completed.
 func (l *traffic) await(n int) {
 	l.t.Helper()
 	product.Must(l.t, l.Await(n, product.WaitTimeout))

@@ -8,7 +8,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// path is one path of an Ingress.
+// ingressPath is one path of an Ingress. The helpers in this file build manifests as text, for example:
+//
+//	ingress("shop", "shop.test", prefix("/", "web"), annotated("ssl-redirect", "false"))
 type path struct {
 	kind, value, service string
 }
@@ -17,12 +19,13 @@ func prefix(value, service string) path { return path{"Prefix", value, service} 
 func exact(value, service string) path  { return path{"Exact", value, service} }
 func free(value, service string) path   { return path{"ImplementationSpecific", value, service} }
 
-// more is a piece of an Ingress besides its rule: annotations, or lines of its spec.
+// ingressExtra adds annotations or lines of the spec to an Ingress.
 type more struct {
 	annotations [][2]string
 	spec        string
 }
 
+// annotated adds annotations, given as alternating names and values. A name without a slash gets the prefix of ingress-nginx.
 func annotated(pairs ...string) more {
 	var m more
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -39,7 +42,8 @@ func withTLS(secret string, hosts ...string) more {
 	return more{spec: fmt.Sprintf("  tls: [{hosts: [%s], secretName: %s}]\n", strings.Join(quoted, ", "), quote(secret))}
 }
 
-// ingress is an Ingress without a class with one rule; parts are paths and more. host "" leaves it out.
+// ingress returns an Ingress with one rule, by default of the class "edge". Each part is an ingressPath or an ingressExtra. With an
+// empty host, the rule matches every hostname.
 func ingress(name, host string, parts ...any) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: %s\n", quote(name))
@@ -77,7 +81,7 @@ func ingress(name, host string, parts ...any) string {
 	return b.String()
 }
 
-// quote writes any text as a double-quoted scalar of YAML; bytes that are not UTF-8 cannot stand in YAML.
+// quote returns s as a double-quoted YAML string. It replaces invalid UTF-8, which YAML cannot represent.
 func quote(s string) string {
 	var b strings.Builder
 	b.WriteByte('"')
@@ -96,14 +100,15 @@ func quote(s string) string {
 	return b.String()
 }
 
-// service is a Service with one EndpointSlice at the backend of that name.
+// service returns a Service and an EndpointSlice that point to the test backend of the same name.
 func (g *gateway) service(name string) string {
 	return service(name, g.backend(name).address)
 }
 
 func service(name string, addresses ...string) string { return serviceWith(name, nil, addresses...) }
 
-// serviceWith is a Service with annotations, each "name: value", under our own prefix.
+// serviceWithAnnotations returns a Service with these endpoints. Each annotation has the form "name: value", and gets the prefix
+// "headgate.io/".
 func serviceWith(name string, annotations []string, addresses ...string) string {
 	var ours []string
 	for _, a := range annotations {

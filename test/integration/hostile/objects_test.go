@@ -20,7 +20,7 @@ import (
 	ingresses "headgate/gateway/translate/ingress"
 )
 
-// objects are what an API server would hand over, without its validation.
+// fuzzedObjects are Kubernetes objects that the fuzzer has generated as JSON. No API server has validated them.
 type objects struct {
 	Ingresses []networkingv1.Ingress
 	Classes   []networkingv1.IngressClass
@@ -29,13 +29,13 @@ type objects struct {
 	Secrets   []corev1.Secret
 }
 
-// snapshot makes the trimmed copies, a key once and sorted, as a source does.
+// toSnapshot converts the objects to headgate's internal form, as the cluster watcher does: sorted by key, and without duplicates.
 func (o *objects) snapshot() *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	seen := map[string]bool{}
 	fresh := func(kind string, m snapshot.Meta) bool {
 		if strings.Contains(m.Namespace, "/") || strings.Contains(m.Name, "/") {
-			return false // an object of such a name has no URL
+			return false // Kubernetes cannot store a name with a slash
 		}
 		id := kind + " " + m.String()
 		defer func() { seen[id] = true }()
@@ -88,16 +88,17 @@ func options() compose.Options {
 	}
 }
 
-// FuzzObjects: objects that no API server has validated become a model whose host names are host names, whose
-// peers are allowed and whose configuration is the one without objects; each problem says something.
+// FuzzObjects builds the routing model from arbitrary objects. The model must be valid, every reported problem must have a message,
+// and nginx.conf must be the same as without any objects.
 func FuzzObjects(f *testing.F) {
 	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"a","annotations":{"nginx.ingress.kubernetes.io/rewrite-target":"/$1; }","nginx.ingress.kubernetes.io/use-regex":"true"}},"spec":{"tls":[{"hosts":["*.evil.test"],"secretName":"s"}],"rules":[{"host":"a.evil.test","http":{"paths":[{"path":"/(a","pathType":"Prefix","backend":{"service":{"name":"s","port":{"number":80}}}}]}}]}}],"Services":[{"metadata":{"name":"s"},"spec":{"ports":[{"port":80}]}}],"Slices":[{"metadata":{"name":"s","labels":{"kubernetes.io/service-name":"s"}},"addressType":"IPv4","ports":[{"name":"","port":80}],"endpoints":[{"addresses":["10.0.0.1"]}]}],"Secrets":[{"metadata":{"name":"s"},"type":"kubernetes.io/tls","data":{"tls.crt":"LS0t","tls.key":"LS0t"}}]}`))
 	f.Add([]byte(`{"Ingresses":[{"spec":{"rules":[{"host":"; } server {"},{"host":"","http":{"paths":[{"path":""},{"path":"no"},{"path":"/\u0000","backend":{"resource":{"kind":"x"}}}]}}],"defaultBackend":{"service":{"name":"","port":{"number":-1}}}}}]}`))
 	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
 	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	l, _ := layout(f, f.TempDir())
-	l.KeepLogPhase = true // any upstream needs it
-	l.KeepLimited = true  // any Service may have limits
+	// Always render the optional parts of nginx.conf that a valid Service may enable, so that they cause no difference.
+	l.KeepLogPhase = true
+	l.KeepLimited = true
 	empty := render(f, compose.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var o objects
@@ -107,6 +108,7 @@ func FuzzObjects(f *testing.F) {
 		s := o.snapshot()
 		b := compose.New(options())
 		result := b.Build(s, time.Unix(1e9, 0))
+		// In production, nginx validates regular expressions for the builder. Pretend that it has rejected every second one.
 		verdicts := map[string]string{}
 		for i, pattern := range result.UnknownRegexes {
 			verdicts[pattern] = []string{"", "is bad"}[i%2]
@@ -122,6 +124,7 @@ func FuzzObjects(f *testing.F) {
 		if diff := cmp.Diff(empty, render(t, result.Model, l)); diff != "" {
 			t.Errorf("the objects change the configuration:\n%s", diff)
 		}
+		// The state that is pushed to nginx consists of JSON bodies, whose keys (pointers) must not contain whitespace.
 		state := luastate.NewEncoder().Encode(result.Model)
 		for _, one := range state.Objects() {
 			if strings.ContainsAny(one.Pointer, " \n") {
@@ -143,6 +146,7 @@ func render(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
 	return string(c.Text)
 }
 
+// checkModel checks that the model has only permitted endpoint addresses, valid hostnames and paths, and no dangling references.
 func checkModel(t *testing.T, m *model.Model) {
 	t.Helper()
 	upstreams := map[model.UpstreamID]bool{}

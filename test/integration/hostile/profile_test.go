@@ -11,8 +11,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// profileModel has one profile with a TLS identity and one with FastCGI parameters, neither seen by any parser of ours;
-// change puts the hostile string somewhere.
+// profileModel returns a routing model with three profiles: HTTPS, GRPCS and FastCGI. A profile is a set of backend settings that is
+// written to nginx.conf, so it is the one place where users' strings can reach that file.
+// change puts a hostile string into the TLS settings (Identity) or the FastCGI settings, bypassing all validation.
 func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 	identity := &model.Identity{
 		ID: "0123456789ab", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("ca"), Verify: true, Name: "peer.test",
@@ -32,8 +33,8 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 	}
 }
 
-// places are where a string of a user could stand in a profile, with the directives that may hold it: there and nowhere
-// else, as one argument, byte by byte.
+// injectionPoints lists the fields of a profile that can hold a user's string. Each has a function that sets the field to s, and the
+// nginx directives that may then contain s, unchanged and as a single argument.
 func places(s string) map[string]struct {
 	change     func(*model.Identity, *model.FastCGI)
 	directives []string
@@ -58,7 +59,7 @@ func places(s string) map[string]struct {
 	}
 }
 
-// takeOut takes the arguments that are the string out of the directives that may hold it.
+// removeArgument removes every argument that equals s from the named directives, including those in nested blocks.
 func takeOut(list []directive, directives []string, s string) {
 	for i := range list {
 		if slices.Contains(directives, list[i].name) {
@@ -68,6 +69,7 @@ func takeOut(list []directive, directives []string, s string) {
 	}
 }
 
+// checkProfiles puts s into each injection point, and checks that it appears in nginx.conf only where it is allowed.
 func checkProfiles(tb testing.TB, l nginxconf.Layout, s string) {
 	tb.Helper()
 	for name, place := range places(s) {
@@ -84,8 +86,8 @@ func checkProfiles(tb testing.TB, l nginxconf.Layout, s string) {
 	}
 }
 
-// Strings that went around every check of build: what is no name, no cipher list, no parameter leaves its profile out;
-// what is one stands where it belongs, as data.
+// The renderer must not rely on earlier validation. It omits a profile with an invalid name, cipher list or parameter, and writes a
+// valid value only as an argument of its directive.
 func TestHostileProfiles(t *testing.T) {
 	l, _ := layout(t, product.PublicDir(t))
 	l.TLSDir = "/run/headgate/tls"
@@ -104,7 +106,8 @@ func TestHostileProfiles(t *testing.T) {
 	if n := written(profileModel(func(*model.Identity, *model.FastCGI) {})); n != 3 {
 		t.Errorf("of harmless profiles %d are written", n)
 	}
-	// Each place refuses what it cannot hold: a test whose strings were all refused, or all taken, would show nothing.
+	// Check how many of the three profiles remain if one field is invalid. The checks above would prove nothing if the renderer omitted
+	// every profile.
 	for name, want := range map[string]int{
 		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2, "value": 2, "variable": 2,
 	} {
