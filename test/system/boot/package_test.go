@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestThePackageIsReproducible compares two builds of one version: from two folders, with another umask and time zone.
-// It is not parallel, so that it compiles before any host boots.
+// TestThePackageIsReproducible builds the deb and the rpm a second time, in another folder and with another umask and time zone.
+// The files must be identical. The test is not parallel, so that the compiler finishes before the other tests boot their hosts.
 func TestThePackageIsReproducible(t *testing.T) {
 	other := common.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
 	if err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, common.deb(newVersion), other.deb(newVersion), common.rpm(newVersion), other.rpm(newVersion)); err != nil {
@@ -18,7 +18,8 @@ func TestThePackageIsReproducible(t *testing.T) {
 	}
 }
 
-// TestTheVersionIsAboveAllEarlierOnes includes the versions that the releases get from a tag.
+// TestVersionIsHigherThanAllReleases checks that dpkg treats the current version as an upgrade from every earlier release.
+// It covers tagged and untagged builds of the releases, and current builds both with and without a git checkout.
 func TestTheVersionIsAboveAllEarlierOnes(t *testing.T) {
 	t.Parallel()
 	withoutGit, err := exec.CommandContext(t.Context(), filepath.Join(common.source(), "packaging/version.sh")).Output()
@@ -36,7 +37,8 @@ func TestTheVersionIsAboveAllEarlierOnes(t *testing.T) {
 	}
 }
 
-// TestConffilesNeverChange: dpkg asks about an edited conffile whenever a package brings other bytes than the one before.
+// TestConffilesNeverChange pins the content of the package's configuration files (conffiles). If a new version changed a conffile that
+// the administrator has edited, dpkg would stop the upgrade to ask which version to keep.
 func TestConffilesNeverChange(t *testing.T) {
 	t.Parallel()
 	const want = `e5d103a75fc581c3cdca54f8c219dd24e82ce5b044b639eb2a406bcee17f2b3c  etc/logrotate.d/headgate
@@ -57,7 +59,7 @@ func TestLintianFindsNoError(t *testing.T) {
 	}
 }
 
-// TestMaintainerScriptsAreShort: what runs as root on other people's hosts is read by them first.
+// TestMaintainerScriptsAreShort keeps the package's install and removal scripts easy to review, because they run as root on users' hosts.
 func TestMaintainerScriptsAreShort(t *testing.T) {
 	t.Parallel()
 	const most = 20
@@ -79,7 +81,7 @@ func TestMaintainerScriptsAreShort(t *testing.T) {
 	}
 }
 
-// TestThePackageHoldsWhatItShould names files that something outside of the package relies on.
+// TestPackageContainsRequiredFiles checks for the files whose paths users or other programs depend on.
 func TestThePackageHoldsWhatItShould(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "dpkg-deb", "--contents", common.deb(newVersion)).Output()

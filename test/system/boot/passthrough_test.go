@@ -14,6 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// passthroughManifests has an Ingress with TLS passthrough, which means that the pod terminates TLS instead of the gateway.
+// It is a format string, whose arguments are the pod's IP address and port.
 const passedSite = `
 apiVersion: v1
 kind: Service
@@ -37,7 +39,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: vault, port: {number: 443}}}}]}
 `
 
-// startVault starts a pod that speaks TLS.
+// startTLSBackend starts the HTTPS server that acts as the pod.
 func startVault(t *testing.T) *httptest.Server {
 	l, err := net.Listen("tcp", net.JoinHostPort(backendAddress, "0"))
 	if err != nil {
@@ -49,12 +51,14 @@ func startVault(t *testing.T) *httptest.Server {
 	return s
 }
 
-// passthrough hands a socket from one sandbox to another.
+// testTLSPassthrough checks that passthrough works with the installed systemd units.
+// It requires passing a socket between the processes of two units, which their sandboxes must allow.
 func (a *life) passthrough(t *testing.T) {
 	a.cluster.Apply(t, fmt.Sprintf(passedSite, backendAddress, a.vault.Listener.Addr().(*net.TCPAddr).Port))
 	a.passesThrough(t)
 }
 
+// awaitPassthrough waits until a TLS handshake with the gateway returns the pod's own certificate.
 func (a *life) passesThrough(t *testing.T) {
 	t.Helper()
 	product.Within(t, bootLimit, func() error {

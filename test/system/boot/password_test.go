@@ -9,7 +9,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// guardedSite admits the user ann with the password "secret".
+// basicAuthManifests protects the path /admin with basic authentication, for the user ann with the password "secret".
 const guardedSite = `
 apiVersion: v1
 kind: Secret
@@ -31,7 +31,9 @@ spec:
 
 func adminURL(password string) string { return "http://ann:" + password + "@" + hostName + "/admin" }
 
-// passwords are hashed in a thread inside the unit's sandbox, and a daemon that starts refuses nobody while it reads their Secret.
+// testBasicAuth checks two things on a host with the installed package:
+//   - Password checks work inside the proxy's systemd sandbox, although they hash passwords in a separate thread.
+//   - A restart of the daemon rejects no valid password, not even before the daemon has read the Secret again.
 func (a *life) passwords(t *testing.T) {
 	a.cluster.Apply(t, guardedSite)
 	a.asksForPassword(t)
@@ -46,6 +48,7 @@ func (a *life) passwords(t *testing.T) {
 	}
 }
 
+// awaitBasicAuth waits until a wrong password gets 401 and the right password reaches the backend.
 func (a *life) asksForPassword(t *testing.T) {
 	t.Helper()
 	client := newClient(a.address)

@@ -11,7 +11,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// replacesProxy calls update under load, and waits until the daemon has replaced nginx and systemd follows the new master.
+// assertProxyReplaced tests that headgate's daemon replaces the running nginx after its binary or libraries are updated.
+// It calls update under client load, and waits until the unit's main process is a new nginx master. No request may fail.
 func (h *host) replacesProxy(t *testing.T, what string, update func()) {
 	t.Helper()
 	before := h.mainPID(t, "headgate-proxy")
@@ -22,15 +23,17 @@ func (h *host) replacesProxy(t *testing.T, what string, update func()) {
 			return now != before && now != "0" && h.state(t, "headgate-proxy") == "active"
 		})
 	})
+	// The new master must not run code from a deleted, and therefore outdated, file.
 	h.must(t, "! grep 'r-xp.*(deleted)' /proc/"+h.mainPID(t, "headgate-proxy")+"/maps")
 }
 
-// stillPending is a script for a package manager to run in the middle of its work. It fails if the daemon does not wait. Without the
-// package manager's lock, the daemon would begin the switch three seconds after it has first reported the update.
+// checkUpdatePendingScript runs as a hook of apt or dnf, while the package manager holds its lock. The script checks that the daemon
+// postpones the replacement of nginx: the status must mention the package manager, and still do so five seconds later.
+// A daemon that ignored the lock would start the replacement after three seconds.
 const stillPending = `timeout 60 sh -c "until headgate status -o json | grep -q package.manager; do sleep 0.5; done" && ` +
 	`sleep 5 && headgate status -o json | grep -q package.manager`
 
-// proxyUpdates installs good and bad updates with apt, while one WebSocket stays open.
+// testProxyUpdates installs working and broken updates of nginx and its libraries. One WebSocket must stay open throughout.
 func (h *host) proxyUpdates(t *testing.T) {
 	webSocket, err := new(net.Dialer).DialContext(t.Context(), "tcp", net.JoinHostPort(h.address, "80"))
 	product.Must(t, err)
@@ -47,7 +50,7 @@ func (h *host) proxyUpdates(t *testing.T) {
 	})
 	staysOpen()
 
-	// OpenSSL is updated together with a lua-resty-core that does not fit the Lua module.
+	// Simulate an update of OpenSSL together with a broken lua-resty-core. A new nginx cannot start, so the old one must keep running.
 	master := h.mainPID(t, "headgate-proxy")
 	const restyCore = "/usr/share/lua/5.1/resty/core/base.lua"
 	h.must(t, `sed -i.good '1i error("needs another module")' `+restyCore+` &&
@@ -64,6 +67,7 @@ func (h *host) proxyUpdates(t *testing.T) {
 	}
 	staysOpen()
 
+	// Once lua-resty-core is repaired, the daemon must apply the pending update of OpenSSL.
 	h.replacesProxy(t, "an update of OpenSSL alone", func() { h.must(t, "mv "+restyCore+".good "+restyCore) })
 	staysOpen()
 	uploads(t, h.address)

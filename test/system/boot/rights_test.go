@@ -6,30 +6,34 @@ import (
 	"testing"
 )
 
-// takeTemporary is what an nginx -t of root does to nginx's folders of temporary files.
+// breakTempFolderOwner has the same side effect as running `nginx -t` as root: nginx's temporary folders get the wrong owner.
 const takeTemporary = "chown nobody /run/headgate/temp/*"
 
-// recorder takes nginx's place, notes who runs it, and runs it under its own name, by which it starts its successor. (Within the unit
-// it cannot write there.)
+// nginxWrapper is a script that replaces the nginx binary, and logs the calling user to /run/ran-nginx. Calls from within the systemd
+// unit are not logged, because its sandbox forbids the write. The script keeps the original path in argv[0], because nginx uses that
+// path to start a new master during an upgrade.
 const recorder = `#!/bin/bash
 { id -un >>/run/ran-nginx; } 2>/dev/null
 exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
 `
 
-// rootsCommands: whatever root types, nginx is run by the users of the units, serves on, and can write its temporary files; and so it
-// is where the daemon's user has left another program to run.
+// testRootCommandsDropPrivileges runs headgate's commands as root. They must run nginx only as the unprivileged users headgate (the
+// daemon's) and headgate-proxy (nginx's), and large uploads must keep working afterwards.
+// The test also checks that neither user can gain privileges by planting a binary or a symlink.
 func (h *host) rootsCommands(t *testing.T) {
 	t.Helper()
 	uploads(t, h.address)
 	h.write(t, "/root/recorder", recorder)
 	h.write(t, "/root/site/shop.yaml", objects)
-	h.must(t, "chmod 0700 /root /root/site && install -m 0666 /dev/null /run/ran-nginx && mv /usr/sbin/nginx /usr/sbin/nginx.real && install -m 0755 /root/recorder /usr/sbin/nginx")
+	h.must(t, "chmod 0700 /root /root/site && install -m 0666 /dev/null /run/ran-nginx && "+
+		"mv /usr/sbin/nginx /usr/sbin/nginx.real && install -m 0755 /root/recorder /usr/sbin/nginx")
+	// takeNginxUsers returns the users who have run nginx since the previous call.
 	ranBy := func() []string {
 		users := strings.Fields(h.must(t, "cat /run/ran-nginx && : >/run/ran-nginx"))
 		slices.Sort(users)
 		return slices.Compact(users)
 	}
-	commands := map[string][]string{ // and who must have run nginx
+	commands := map[string][]string{ // maps each command to the users as whom it must run nginx
 		"headgate check":  {"headgate"},
 		"headgate doctor": {"headgate"},
 		"headgate support-bundle --out /root/bundle":                       {"headgate"},
@@ -48,7 +52,8 @@ func (h *host) rootsCommands(t *testing.T) {
 		uploads(t, h.address)
 	}
 
-	// The copy of the configuration, which counts where there is a mistake in the file, is the daemon's to write.
+	// While headgate.yaml is invalid, commands fall back to a copy of the last valid configuration. The daemon's user can write that
+	// copy, and could point proxy.binary to any program. That program must never run as root.
 	good, accepted := h.read(t, "/etc/headgate/headgate.yaml"), h.read(t, "/var/lib/headgate/headgate.yaml")
 	h.write(t, "/var/lib/headgate/headgate.yaml", accepted+"\nproxy: {binary: /var/lib/headgate/nginx}\n")
 	h.must(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")
@@ -63,9 +68,10 @@ func (h *host) rootsCommands(t *testing.T) {
 	}
 	h.write(t, "/etc/headgate/headgate.yaml", good)
 	h.write(t, "/var/lib/headgate/headgate.yaml", accepted)
-	h.must(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && rm -r /var/lib/headgate/nginx /run/ran-nginx /root/site /root/recorder /root/bundle && headgate proxy upgrade")
+	h.must(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && "+
+		"rm -r /var/lib/headgate/nginx /run/ran-nginx /root/site /root/recorder /root/bundle && headgate proxy upgrade")
 
-	// An nginx -t that root has typed is noticed, and fixed.
+	// `headgate doctor` must detect temporary folders with the wrong owner, and `headgate proxy repair` must fix them.
 	h.must(t, takeTemporary)
 	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> headgate proxy repair") {
 		t.Errorf("doctor does not tell of folders that nginx cannot write to:\n%s", out)
@@ -73,7 +79,7 @@ func (h *host) rootsCommands(t *testing.T) {
 	h.must(t, "headgate proxy repair && headgate doctor")
 	uploads(t, h.address)
 
-	// A link that the proxy's user has made leads the daemon's reload nowhere.
+	// A reload must not follow a symlink that the proxy's user has created.
 	h.must(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
 		"ln -sf /var/lib/headgate/marker /run/headgate/proxy/errors.queue")
 	h.write(t, "/etc/headgate/headgate.yaml", good+"\ngzip: {enabled: true}\n")
@@ -81,7 +87,7 @@ func (h *host) rootsCommands(t *testing.T) {
 	h.write(t, "/etc/headgate/headgate.yaml", good)
 	h.must(t, "headgate reload")
 
-	// A link in the place of a folder: what it leads to stays root's.
+	// If the proxy's runtime folder is replaced by a symlink, the start must fail without changing the owner of the link's target.
 	h.must(t, `install -d -m 0755 /root/kept && systemctl stop headgate-proxy && mv /run/headgate/proxy /run/headgate/aside &&
 		ln -s /root/kept /run/headgate/proxy && chown -h headgate /run/headgate/proxy`)
 	h.fails(t, "systemctl start headgate-proxy")

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// freedLimit is how long after its ports are freed the gateway may take to have them: they are tried every five seconds.
+// rebindTimeout is how long headgate may take to bind its ports after another program has freed them. It retries every five seconds.
 const freedLimit = 30 * time.Second
 
-// TestAnNginxThatRanBefore: somebody's own nginx has port 80. It is left alone, named with the command that stops it wherever an
-// administrator looks, and its port is taken once that was done.
+// TestNginxAlreadyRunning installs headgate on a host where the distribution's nginx holds port 80. The installation must not stop
+// that nginx. Every diagnostic must name the process that holds the port, and headgate must bind the port once it is free.
 func TestAnNginxThatRanBefore(t *testing.T) {
 	if runApart(t) {
 		return
@@ -52,13 +52,14 @@ func TestAnNginxThatRanBefore(t *testing.T) {
 	t.Logf("served %s after the port was free", serves(t, h.address, freedLimit).Round(time.Millisecond))
 	h.ready(t)
 
-	// At a boot nobody is there before us.
+	// After a reboot, the distribution's nginx must not start and take the port again.
 	h.reboot(t, l)
 	serves(t, h.address, bootLimit)
 	if s := h.state(t, "nginx"); s != "inactive" {
 		t.Errorf("nginx.service is %s after a boot", s)
 	}
 	h.ready(t)
+	// These subtests reuse the host, to save another boot and installation.
 	t.Run("root's commands", h.rootsCommands)
 	t.Run("updates of the proxy", h.proxyUpdates)
 	t.Run("OpenResty beside nginx", func(t *testing.T) { h.openRestyBeside(t, l) })

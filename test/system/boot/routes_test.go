@@ -15,14 +15,16 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The lab's router does not know the pod's network, as in a stock cluster.
+// The addresses of a simulated Kubernetes node and its pod. As in most clusters, the default router has no route to the pod's network,
+// so headgate-vip must install a route on the edge host.
 const (
 	nodeAddress = "10.77.0.3"
 	podBlock    = "10.244.1.0/24"
 	podAddress  = "10.244.1.5"
 )
 
-// moveBackendToNode makes the backend a pod that hosts reach only by a route through its node.
+// moveBackendToNode puts the test backend behind a simulated node, so that hosts can reach it only with a route through that node.
+// The node is a network namespace, in which a listener on the pod's address relays connections to the backend.
 func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 	t.Helper()
 	must := func(err error) {
@@ -58,6 +60,7 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Apply(t, strings.Replace(objects, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
 }
 
+// podRoutes returns the routes that headgate has installed. It marks them with the routing protocol number 171.
 func (h *host) podRoutes(t *testing.T) string {
 	t.Helper()
 	return strings.TrimSpace(h.must(t, "ip route show proto 171"))
@@ -69,7 +72,7 @@ func (a *life) awaitRoute(t *testing.T) {
 	eventually(t, bootLimit, "the route "+want, func() bool { return a.podRoutes(t) == want })
 }
 
-// routes outlive their process, and come back when something removes them.
+// testPodRoutes checks that the route to the pods survives restarts of headgate-vip, and is restored when another program removes it.
 func (a *life) routes(t *testing.T) {
 	a.awaitRoute(t)
 	if out := a.must(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
@@ -101,7 +104,9 @@ func (a *life) routes(t *testing.T) {
 	a.ready(t)
 }
 
-// tunnel takes the daemon's place, to show that the unit's sandbox allows all that a VXLAN device needs.
+// testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating a VXLAN device. It stops the daemon, and sends a
+// tunnel route to headgate-vip's socket as the daemon would. The restarted daemon does not want that route, so the device must be
+// removed.
 func (a *life) tunnel(t *testing.T) {
 	a.must(t, "systemctl stop headgate")
 	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + a.address +

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// standIns are what the rpm depends on, without content: name, version, and what else it provides.
+// stubPackages lists empty packages that satisfy the dependencies of headgate's rpm.
+// The columns are the name, the version, and an optional extra capability that the package provides.
 var standIns = [][3]string{
 	{"nginx", "1.26.3"},
 	{"nginx-mod-http-lua", "0.10.28"},
@@ -23,8 +24,8 @@ var standIns = [][3]string{
 	{"bash", "5.1.8", "/bin/sh"},
 }
 
-// red is a host on which the rpm is installed by dnf. It is a Debian anyway: systemd, rpm and dnf are real, and
-// nginx is the distribution's, which the rpm's stand-in only promises.
+// rpmHost is a host on which dnf installs headgate's rpm. It imitates Enterprise Linux (EL), but really runs Debian with rpm and dnf.
+// The rpm database has only a stub of nginx. The real nginx comes from apt.
 type red struct{ *host }
 
 func TestTheRPMOnAHost(t *testing.T) {
@@ -42,7 +43,7 @@ func TestTheRPMOnAHost(t *testing.T) {
 	})
 }
 
-// TestUpgradeOfTheRPM goes from a real release to this tree, back, and up again.
+// TestUpgradeOfTheRPM upgrades from an earlier release to the working tree's version, downgrades, and upgrades again.
 func TestUpgradeOfTheRPM(t *testing.T) {
 	variantOf(t, "TestUpgradeOfAPair")
 	if runApart(t) {
@@ -67,15 +68,15 @@ func newRed(t *testing.T, l lab, name string, number int) *red {
 	l.yumRepository(t)
 	r := &red{newHost(t, l, name, number)}
 	r.write(t, "/etc/yum.repos.d/lab.repo", "[lab]\nname=lab\nbaseurl=file:///repo/rpm\ngpgcheck=0\n")
-	r.write(t, "/etc/dnf/vars/releasever", "9\n") // a Debian has no version of EL, and one is wanted
-	// As on EL, keys have a folder, and scripts run in the host's network. The rpm of Debian 13 gives them one of their own.
+	r.write(t, "/etc/dnf/vars/releasever", "9\n") // dnf needs an EL version, and cannot detect one on Debian
+	// As on EL, create the folder for GPG keys and run scriptlets in the host's network. Debian 13's rpm isolates them by default.
 	r.must(t, "mkdir -p /etc/pki/rpm-gpg")
 	r.write(t, "/etc/rpm/macros.transaction_unshare", "%__transaction_unshare %{nil}\n")
 	r.write(t, "/etc/rpm/macros.dbpath", "%_dbpath /var/lib/rpm\n") // Debian keeps the database and its lock in the home folder
 	return r
 }
 
-// yumRepository makes /repo/rpm: the built rpms and the stand-ins.
+// createYumRepository creates the repository that the hosts see as /repo/rpm, with headgate's rpms and the stub packages.
 func (l lab) yumRepository(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
@@ -94,7 +95,7 @@ func (l lab) yumRepository(t *testing.T) {
 	}
 }
 
-// dnf answers no questions.
+// dnf runs dnf non-interactively.
 func (r *red) dnf(t *testing.T, what string) string {
 	t.Helper()
 	return r.must(t, "dnf --assumeyes --quiet "+what+" 2>&1")
@@ -106,7 +107,7 @@ func (r *red) installed(t *testing.T, name string) bool {
 	return err == nil
 }
 
-// install: dnf finds nginx and its module, nothing is started, nothing has failed.
+// testInstall checks that dnf pulls in nginx and its Lua module, and that the package starts and enables no unit.
 func (r *red) install(t *testing.T) {
 	r.dnf(t, "install headgate")
 	for name, wanted := range map[string]bool{"nginx": true, "nginx-mod-http-lua": true, "lua-resty-core": true, "openresty": false} {
@@ -124,10 +125,10 @@ func (r *red) install(t *testing.T) {
 		}
 		r.fails(t, "systemctl is-enabled "+unit)
 	}
-	r.must(t, "rpm --verify --nomode --nogroup headgate")       // but for /etc/headgate, which tmpfiles gives to the group
-	r.must(t, "getent passwd headgate headgate-proxy")          // by sysusers
-	r.must(t, "test -d /var/lib/headgate -a -s "+configFile)    // by tmpfiles
-	r.must(t, "grep -qx 1 /proc/sys/net/ipv4/ip_nonlocal_bind") // by sysctl
+	r.must(t, "rpm --verify --nomode --nogroup headgate")       // systemd-tmpfiles changes the group of /etc/headgate
+	r.must(t, "getent passwd headgate headgate-proxy")          // created by systemd-sysusers
+	r.must(t, "test -d /var/lib/headgate -a -s "+configFile)    // created by systemd-tmpfiles
+	r.must(t, "grep -qx 1 /proc/sys/net/ipv4/ip_nonlocal_bind") // set by the package's sysctl file
 }
 
 func (r *red) nothingFailed(t *testing.T) {
@@ -137,7 +138,7 @@ func (r *red) nothingFailed(t *testing.T) {
 	}
 }
 
-// start: with a real nginx, and with a configuration of the administrator's.
+// testStart installs the real nginx, writes a configuration, and checks that the host serves.
 func (r *red) start(t *testing.T) {
 	r.apt(t, "install "+closure)
 	if s := r.state(t, "nginx"); s != "inactive" {
@@ -149,7 +150,7 @@ func (r *red) start(t *testing.T) {
 	serves(t, r.address, bootLimit)
 }
 
-// change has dnf replace the package under load.
+// changeVersion runs a dnf command that replaces the package, under load. nginx must keep running, and headgate.yaml must stay unchanged.
 func (r *red) change(t *testing.T, command, version string) {
 	defer r.untouched(t)()
 	during(t, r.address, "dnf "+command, func() {
@@ -161,13 +162,13 @@ func (r *red) change(t *testing.T, command, version string) {
 		}
 	})
 	if version == oldVersion {
-		r.must(t, "rm -f "+configFile+".rpmnew") // the release ships the file
+		r.must(t, "rm -f "+configFile+".rpmnew") // the old package contains headgate.yaml, so rpm leaves this copy
 	}
 	r.must(t, "systemctl is-enabled headgate")
 	r.nothingFailed(t)
 }
 
-// nginxUpgraded replaces nginx in the middle of a transaction of dnf. The daemon must switch, but only after that transaction.
+// testNginxUpgrade replaces nginx's binary during a dnf transaction. The daemon must start the new binary, but only after the transaction.
 func (r *red) nginxUpgraded(t *testing.T) {
 	r.write(t, "/root/update.sh", "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx && "+stillPending)
 	r.write(t, "/root/update.yaml", "{name: update, version: 1.0.0, arch: noarch, scripts: {preinstall: update.sh}}")
@@ -178,7 +179,7 @@ func (r *red) nginxUpgraded(t *testing.T) {
 	r.nothingFailed(t)
 }
 
-// remove stops and disables everything; what was edited is kept under another name.
+// testRemove checks that removing the package stops and disables all units, and saves the edited configuration as .rpmsave.
 func (r *red) remove(t *testing.T) {
 	edited := r.read(t, "/etc/headgate/headgate.yaml")
 	r.dnf(t, "remove headgate")
@@ -191,13 +192,13 @@ func (r *red) remove(t *testing.T) {
 	r.nothingFailed(t)
 }
 
-// openresty is as good as nginx and its module: dnf adds none of them.
+// testInstallWithOpenResty checks that OpenResty satisfies the dependency on a proxy, so that dnf does not install nginx.
 func (r *red) openresty(t *testing.T) {
 	r.dnf(t, "install openresty headgate-"+newVersion)
 	if r.installed(t, "nginx") || r.installed(t, "nginx-mod-http-lua") {
 		t.Error("nginx came with OpenResty")
 	}
-	r.dnf(t, "remove headgate") // a default that nobody has edited does not replace the saved configuration
+	r.dnf(t, "remove headgate") // the unedited default configuration must not overwrite the earlier .rpmsave
 	r.must(t, "test ! -e "+configFile+" && grep ^manifests: "+configFile+".rpmsave")
 	r.nothingFailed(t)
 }

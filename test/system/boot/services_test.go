@@ -19,12 +19,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Addresses of the pool.
+// The tests in this file add a LoadBalancer Service and a Gateway to two edge hosts. Each gets its own virtual IP address from an
+// address pool, which consists of these two addresses.
 const (
 	balancerAddress = "10.77.0.110"
 	gatewayAddress  = "10.77.0.111"
 )
 
+// poolManifests is a format string. Its arguments are the certificate and key of the Gateway's TLS listener, in PEM format.
 const pooledObjects = `
 apiVersion: v1
 kind: Service
@@ -74,7 +76,7 @@ metadata: {namespace: default, name: shop}
 spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [example.com], rules: [{backendRefs: [{name: shop, port: 80}]}]}
 `
 
-// kernelState prints what TCP and UDP services change in the kernel.
+// kernelStateScript prints the kernel settings that headgate changes in order to forward TCP and UDP Services.
 const kernelState = "nft list tables; ip -4 -o address | cut -d/ -f1; ip rule; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding"
 
 func startUDPEcho(t *testing.T) {
@@ -86,7 +88,7 @@ func startUDPEcho(t *testing.T) {
 	go func() {
 		b := make([]byte, 64)
 		for n, from, err := socket.ReadFrom(b); err == nil; n, from, err = socket.ReadFrom(b) {
-			_, _ = socket.WriteTo(b[:n], from) // the client asks again
+			_, _ = socket.WriteTo(b[:n], from) // after an error, the client retries
 		}
 	}()
 }
@@ -96,16 +98,16 @@ func askUDP(address string) error {
 	if err != nil {
 		return err
 	}
-	_ = conn.SetDeadline(time.Now().Add(time.Second)) // the write fails, too
+	_ = conn.SetDeadline(time.Now().Add(time.Second)) // if this fails, the write fails too
 	if _, err = conn.Write([]byte("?")); err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
 	return errors.Join(err, conn.Close())
 }
 
-// addPool adds a pool, a load balancer and a Gateway to running hosts. The stages that follow have them, too.
+// addPool adds the address pool, the Service and the Gateway to the running hosts. They stay in place for the rest of the test.
 func (p *pair) addPool(t *testing.T) {
-	vault := startVault(t) // for its certificate
+	vault := startVault(t) // only its certificate and key are used
 	key, err := x509.MarshalPKCS8PrivateKey(vault.TLS.Certificates[0].PrivateKey)
 	if err != nil {
 		t.Fatal(err)
@@ -119,14 +121,15 @@ func (p *pair) addPool(t *testing.T) {
 		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(pooledObjects,
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vault.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
-	// Only the owner gets requests, and the other host's reload for the new ports may end many seconds later. 0.2 has no status --wait.
+	// Wait until each host listens on the new ports. Requests would only test the host that holds the addresses, and the other host may
+	// finish its reload many seconds later. `headgate status --wait` cannot be used, because release 0.2 lacks it.
 	for _, h := range p.hosts {
 		h.says(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
 	}
 	p.servesPool(t, p.hosts[0])
 }
 
-// pool: connections to the addresses of a pool outlive the daemon.
+// testPoolSurvivesDaemonRestart checks that open connections to the pool's addresses survive a restart of the daemon.
 func (p *pair) pool(t *testing.T) {
 	p.addPool(t)
 	open := p.hold(t, "kernel", "HTTP", "h2c", "TLS")
@@ -135,7 +138,8 @@ func (p *pair) pool(t *testing.T) {
 	p.finish(t, open)
 }
 
-// restartStream: a restart fails no request, while a stop leaves neither a connection nor a process behind.
+// testStreamRestartAndStop tests headgate-stream, the TCP proxy that serves the TLSRoute. A restart must not fail any request.
+// A stop must close the open connections and leave no child process behind.
 func (p *pair) restartStream(t *testing.T) {
 	h, done := p.hosts[0], p.underTCPLoad(t)
 	for range 2 {
@@ -158,7 +162,8 @@ func (p *pair) restartStream(t *testing.T) {
 	p.servesPool(t, h)
 }
 
-// tlsChildren prints the PIDs of the stream process's children.
+// tlsChildPIDsScript prints the PIDs of the child processes in which headgate-stream terminates TLS.
+// The brackets keep the pattern from matching the script's own command line.
 const tlsChildren = "grep -lsa 'stream.tl[s]' /proc/[0-9]*/cmdline | cut -d/ -f3"
 
 func (h *host) hasNoTLSChild(t *testing.T) {
@@ -166,12 +171,14 @@ func (h *host) hasNoTLSChild(t *testing.T) {
 	eventually(t, bootLimit, "the TLS child of "+h.name+" to end", func() bool { return h.must(t, tlsChildren) == "" })
 }
 
-// way leads to the backend through an address of the pool.
+// dataPath is a URL and a client that reach the backend through one part of the gateway.
 type way struct {
 	url       string
 	transport *http.Transport
 }
 
+// dataPaths returns the paths by name. "kernel" is the Service, which the kernel forwards. "HTTP" and "h2c" go through nginx, and
+// "TLS" goes through headgate-stream.
 func (p *pair) ways() map[string]way {
 	verifying := httpclient.Client{TLS: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}
 	return map[string]way{
@@ -182,12 +189,12 @@ func (p *pair) ways() map[string]way {
 	}
 }
 
-// servesPool waits until the host has the addresses of the pool, and each way works.
+// awaitPoolServedBy waits until the host holds the pool's addresses, and UDP and all data paths work.
 func (p *pair) servesPool(t *testing.T, at *host) {
 	t.Helper()
 	iface := "host0"
 	if p.router != nil {
-		iface = "lo"
+		iface = "lo" // addresses that BGP announces are on the loopback interface
 	}
 	product.Within(t, bootLimit, func() error {
 		if out := at.must(t, "ip -brief address show dev "+iface); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
@@ -204,7 +211,7 @@ func (p *pair) servesPool(t *testing.T, at *host) {
 	})
 }
 
-// hold begins a request on each of the ways, whose answer stays open until finish.
+// holdRequests starts a request on each named data path. The backend keeps the responses open until finishHeldRequests is called.
 func (p *pair) hold(t *testing.T, names ...string) map[string]*http.Response {
 	t.Helper()
 	open := map[string]*http.Response{}
@@ -232,7 +239,8 @@ func (p *pair) finish(t *testing.T, open map[string]*http.Response) {
 	}
 }
 
-// holdCopied opens a connection through the first host's kernel, and waits until the second one's has it.
+// holdReplicatedConnection holds a request open through the first host's kernel. It waits until the connection tracking entry has been
+// copied to the second host, so that the connection can survive a failover.
 func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
 	t.Helper()
 	open := p.hold(t, "kernel")
@@ -247,11 +255,13 @@ func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
 	return open
 }
 
-// removed takes the package off one host, which hands its addresses over, and then off the last one.
+// testRemoval removes the package from the first host, which must hand its addresses over, and then from the second host.
+// Each host's kernel settings must return to their state before the installation.
 func (p *pair) removed(t *testing.T) {
 	for i, h := range p.hosts {
 		p.servesPool(t, h)
-		h.must(t, "kill -STOP $("+tlsChildren+") && dpkg --remove headgate") // such a child does not end by itself
+		// The removal must also end a frozen TLS child, which cannot exit by itself.
+		h.must(t, "kill -STOP $("+tlsChildren+") && dpkg --remove headgate")
 		h.hasNoTLSChild(t)
 		if now := h.must(t, kernelState); now != p.pristine[i] {
 			t.Errorf("%s is left with:\n%s\nBefore the installation it had:\n%s", h.name, now, p.pristine[i])

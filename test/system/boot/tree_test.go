@@ -10,16 +10,20 @@ import (
 	"strings"
 )
 
-// suites are the supported releases of Debian.
+// debianCodenames maps the supported Debian versions to their codenames.
 var suites = map[string]string{"12": "bookworm", "13": "trixie"}
 
-// What the hosts are made of. A change of any of these makes another tree in the cache.
+// These constants define the base image, the Debian root file system from which the test hosts boot.
+// They are part of the cache key, so any change causes a new image to be built.
 const (
 	base = "systemd,systemd-sysv,dbus,iproute2,polkitd,needrestart,nftables,curl,ca-certificates,procps,logrotate,apt-utils," +
-		"openssh-server,python3,python3-apt,rpm,dnf,gpg" // for Ansible, and for the rpm
-	// closure is what the package depends on and what the tests install later: downloaded with the tree, not installed.
+		"openssh-server,python3,python3-apt,rpm,dnf,gpg" // needed by the tests of Ansible and of the rpm
+	// proxyPackages are the dependencies of headgate's package. They are downloaded into the image's folder /closure but not installed,
+	// so that the tests can install them without internet access.
 	closure = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
-	recipe  = `download='rm -f "$1"/var/cache/apt/archives/*.deb
+	// buildImageScript takes the codename, basePackages, proxyPackages and the output folder as arguments.
+	// Its last step masks the units that would open a login terminal or access the internet.
+	recipe = `download='rm -f "$1"/var/cache/apt/archives/*.deb
 	APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get -qq --yes --no-install-recommends --download-only install '$3'
 	mkdir "$1/closure" && mv "$1"/var/cache/apt/archives/*.deb "$1/closure/"'
 mmdebstrap --quiet --variant=minbase --dpkgopt=force-unsafe-io --include="$2" --customize-hook="$download" "$1" "$4"
@@ -29,7 +33,7 @@ for unit in apt-daily.timer apt-daily-upgrade.timer getty.target console-getty.s
 done`
 )
 
-// baseTree is the minimal system, from the cache or made now.
+// ensureBaseImage returns the folder of the base image, and builds the image first if it is not in the cache.
 func baseTree(ctx context.Context) (string, error) {
 	suite := suites[*debian]
 	return cached(suite, []string{base, closure, recipe}, func(dir string) error {
@@ -37,7 +41,8 @@ func baseTree(ctx context.Context) (string, error) {
 	})
 }
 
-// cached returns a folder of the user's cache, which fill has filled now or earlier for the same inputs.
+// cachedFolder returns a folder in the user's cache that is identified by name and inputs. If the folder does not exist yet, fill
+// writes its content into a temporary folder, which is then renamed. A failed run therefore leaves no partial result.
 func cached(name string, inputs []string, fill func(dir string) error) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -62,7 +67,7 @@ func cached(name string, inputs []string, fill func(dir string) error) (string, 
 	if err := fill(fresh); err != nil {
 		return "", err
 	}
-	if err := os.Rename(fresh, dir); err != nil && !os.IsExist(err) { // otherwise somebody else was faster
+	if err := os.Rename(fresh, dir); err != nil && !os.IsExist(err) { // dir exists if a concurrent run finished first
 		return "", err
 	}
 	return dir, nil

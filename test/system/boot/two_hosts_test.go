@@ -10,21 +10,21 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// sharedAddress is the VIP of the two hosts.
+// sharedAddress is the virtual IP address (VIP) of the two hosts. One host at a time, the owner, holds it.
 const sharedAddress = "10.77.0.100"
 
-// takeOverLimit is how long a VIP may be without a host that serves it, whatever has happened to the one that had it.
+// failoverTimeout is how long the VIP may be unreachable after any failure of its owner.
 const takeOverLimit = 10 * time.Second
 
-// pair are two hosts with one VIP; the first has the higher priority.
+// pair is two booted hosts that share the VIP. The first host has the higher priority, so it is normally the owner.
 type pair struct {
 	lab   lab
 	pod   *backend
 	hosts [2]*host
 
-	pristine [2]string      // kernelState before the installation
-	roots    *x509.CertPool // of the Gateway
-	router   *viplab.Router // nil until the hosts announce by BGP
+	pristine [2]string      // each host's kernel settings before the installation
+	roots    *x509.CertPool // verifies the Gateway's certificate; nil until addPool has run
+	router   *viplab.Router // nil unless the hosts announce their addresses over BGP
 }
 
 func TestTwoHostsShareAnAddress(t *testing.T) {
@@ -67,14 +67,15 @@ func (p *pair) configure(t *testing.T, version string) {
 			h.write(t, "/root/string", p.hosts[0].must(t, "headgate join --show 2>/dev/null"))
 			h.must(t, "headgate join - --manifests /etc/headgate/manifests < /root/string")
 		}
-		written := h.read(t, "/etc/headgate/headgate.yaml") // the section vip is the last one
+		written := h.read(t, "/etc/headgate/headgate.yaml") // ends with the section vip, to which the next line appends
 		h.write(t, "/etc/headgate/headgate.yaml", written+fmt.Sprintf("  priority: %d\n  preemptDelay: 1s\n", 150-50*i))
 	}
 }
 
-// start: one command on each host, and the VIP is at the first. doctor finds nothing to fix before and after.
+// testStart starts the units on both hosts, and waits until the first host serves the VIP. `headgate doctor` must then pass.
 func (p *pair) start(t *testing.T) {
-	p.hosts[0].must(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'") // it is not there yet
+	// Before the start, doctor may report that the other host is not running yet.
+	p.hosts[0].must(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'")
 	for _, h := range p.hosts {
 		h.must(t, "systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
@@ -85,14 +86,15 @@ func (p *pair) start(t *testing.T) {
 	}
 }
 
-// has reports whether the host has the VIP in its kernel.
+// hasVIP reports whether the VIP is assigned to the host's interface.
 func (h *host) has(t *testing.T) bool {
 	t.Helper()
 	out, err := h.run(t.Context(), "ip", "-brief", "address", "show", "dev", "host0")
 	return err == nil && strings.Contains(out, " "+sharedAddress+"/")
 }
 
-// settled waits until the VIP is at the host, and there alone, and both say that all is well.
+// awaitOwner waits until only owner holds the VIP, and both hosts report a healthy VIP status.
+// With BGP there is no single owner, so it waits until both hosts announce the VIP instead.
 func (p *pair) settled(t *testing.T, at *host) {
 	t.Helper()
 	if p.router != nil {
@@ -116,7 +118,7 @@ func (p *pair) stop(t *testing.T) {
 			t.Error("the VIP is not at the other host when the stop has returned")
 		}
 	})
-	during(t, sharedAddress, "its start", func() {
+	during(t, sharedAddress, "start of the stopped VIP process", func() {
 		p.hosts[0].must(t, "systemctl start headgate-vip")
 		p.settled(t, p.hosts[0])
 	})
@@ -129,7 +131,8 @@ func (p *pair) drain(t *testing.T) {
 	})
 }
 
-// kill: the address that the process leaves behind goes, and somebody serves.
+// testVIPProcessKilled kills headgate-vip on the owner. Some requests may fail, but the VIP must be served again in time, and must end
+// up on exactly one host.
 func (p *pair) kill(t *testing.T) {
 	l := startLoad(t, sharedAddress)
 	l.await(t, askers)
@@ -139,8 +142,8 @@ func (p *pair) kill(t *testing.T) {
 	l.stop(t, "kill -9 of the owner's VIP process")
 }
 
-// rebootOwner: nobody who connects is refused. A connection that was open through the host may be cut when that goes
-// down, once for each.
+// testOwnerReboot reboots the owner under load. No new connection may fail.
+// Half of the load's workers use a keep-alive connection, and each of them may lose one request when the host goes down.
 func (p *pair) rebootOwner(t *testing.T) {
 	l := startLoad(t, sharedAddress)
 	l.await(t, askers)
@@ -148,13 +151,14 @@ func (p *pair) rebootOwner(t *testing.T) {
 	p.settled(t, p.hosts[0])
 	failed := l.stop(t, "reboot of the owner")
 	if l.freshFailures() > 0 || failed > askers/2 {
-		t.Errorf("%d requests failed, %d of them on connections of their own", failed, l.freshFailures())
+		t.Errorf("%d requests failed, %d of them on new connections", failed, l.freshFailures())
 	}
 	p.servesPool(t, p.hosts[0])
 }
 
-// powerCut: a connection through the kernel goes on. The host comes back without its daemon, so it stands by, but serves its last state
-// when the other host is drained.
+// testOwnerPowerLoss powers the owner off. An open connection to the LoadBalancer Service must survive the failover.
+// The host then boots without its daemon, so its state may be outdated. It must leave the VIP on the other host until that host is
+// drained, and then serve its last known state.
 func (p *pair) powerCut(t *testing.T) {
 	p.hosts[0].must(t, "systemctl mask --no-reload headgate")
 	open := p.holdCopied(t)
@@ -171,7 +175,7 @@ func (p *pair) powerCut(t *testing.T) {
 	}
 	p.servesPool(t, p.hosts[1])
 	p.finish(t, open)
-	during(t, sharedAddress, "its return", func() {
+	during(t, sharedAddress, "boot of the former owner", func() {
 		p.hosts[0].boot(t, p.lab)
 		p.hosts[1].says(t, "headgate vip status -o json || true", `"no-daemon"`)
 		if p.hosts[0].has(t) {

@@ -14,8 +14,9 @@ import (
 
 const configFile = "/etc/headgate/headgate.yaml"
 
-// TestUpgradeOfAPair takes two hosts from a real release to this tree, in the ways of docs/operations/upgrade.md. Nobody is there
-// to answer dpkg, so a question is a failure.
+// TestUpgradeOfAPair upgrades two hosts from an earlier release to the working tree's version, with the procedures in
+// docs/operations/upgrade.md. The hosts share a virtual IP address (VIP), and the "owner" is the host that holds it.
+// dpkg runs without a terminal, so any prompt fails the test.
 func TestUpgradeOfAPair(t *testing.T) {
 	if runApart(t) {
 		return
@@ -29,7 +30,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 	install := installNew()
 	const (
 		plain = "%s && headgate status --wait"
-		// The test holds connections open, for which drain would wait in vain.
+		// The wait is short, because the test's connections stay open and drain would otherwise keep waiting for them.
 		drained = "headgate drain --wait 1s && " + plain + " && headgate undrain"
 	)
 	runStages(t, []stage{
@@ -37,7 +38,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 		{"the owner, without a drain", func(t *testing.T) { p.upgrade(t, owner, fmt.Sprintf(plain, install)) }},
 		{"the other host, with a drain", func(t *testing.T) { p.upgrade(t, other, fmt.Sprintf(drained, install)) }},
 		{"the owner again, with a drain", func(t *testing.T) {
-			if p.roots == nil {
+			if p.roots == nil { // the old release could not serve TCP Services, so add them now
 				p.addPool(t)
 			}
 			p.upgrade(t, owner, fmt.Sprintf(drained, install+" --reinstall"))
@@ -53,10 +54,11 @@ func TestUpgradeOfAPair(t *testing.T) {
 
 func installNew() string { return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb" }
 
-// releaseServes starts both hosts, with TCP services where the release can serve them. Every conffile is edited.
+// testOldReleaseServes starts both hosts on the earlier release, with TCP Services if that release supports them.
+// It edits all of the package's conffiles, so that dpkg would prompt if the upgrade changed one.
 func (p *pair) releaseServes(t *testing.T) {
 	for _, h := range p.hosts {
-		// Every move here is planned. A stall of the machine must cause none, and no failover may hide a handover that is missing.
+		// Make failure detection slow. A busy machine must not cause a failover, and a fast failover must not hide a broken handover.
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
 		h.must(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
 		h.must(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
@@ -84,7 +86,7 @@ func kernelSince(t *testing.T, major, minor int) bool {
 	return first > major || first == major && second >= minor
 }
 
-// upgrade runs a script on one host under load. No request fails, nginx is not restarted, and the configuration is not touched.
+// upgradeUnderLoad runs an upgrade script on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
 func (p *pair) upgrade(t *testing.T, h *host, script string) {
 	defer h.untouched(t)()
 	if p.roots != nil {
@@ -102,8 +104,8 @@ func (p *pair) upgrade(t *testing.T, h *host, script string) {
 	uploads(t, h.address)
 }
 
-// underTCPLoad sends requests through the kernel and through the stream process, and holds a connection open on each way.
-// The function that it returns ends that, and demands that nothing has failed.
+// startTCPLoad sends requests to a Service that the kernel forwards, and to a TLSRoute that headgate-stream serves. It also holds one
+// request open through each of them and through nginx. The returned function stops the load, and checks that nothing has failed.
 func (p *pair) underTCPLoad(t *testing.T) func() {
 	t.Helper()
 	p.servesPool(t, p.hosts[0])
@@ -126,7 +128,8 @@ func (p *pair) underTCPLoad(t *testing.T) func() {
 	}
 }
 
-// untouched returns a function which demands that the configuration is the same file as now, unchanged, with no new copy beside it.
+// expectConfigUnchanged records the state of headgate.yaml. The returned function checks that the file was neither replaced nor
+// modified, and that no copy such as headgate.yaml.dpkg-dist has appeared.
 func (h *host) untouched(t *testing.T) func() {
 	t.Helper()
 	const look = "stat -c '%n %i %a %U:%G %y' " + configFile + "*; cat " + configFile
@@ -139,7 +142,7 @@ func (h *host) untouched(t *testing.T) func() {
 	}
 }
 
-// runsOnly demands that this version is installed, and that every process runs the installed binary.
+// assertRunsVersion checks that this version is installed, and waits until every headgate process runs the installed binary.
 func (h *host) runsOnly(t *testing.T, version string) {
 	t.Helper()
 	if got := h.must(t, "headgate version"); !strings.Contains(got, " "+version+" ") {
@@ -147,7 +150,7 @@ func (h *host) runsOnly(t *testing.T, version string) {
 	}
 	units := "headgate headgate-vip headgate-stream"
 	if version == releases["0.1"].version {
-		units = "headgate" // it has no stream process, and a VIP process only with a VIP
+		units = "headgate" // 0.1 has no headgate-stream, and runs headgate-vip only if a VIP is configured
 	}
 	eventually(t, bootLimit, units+" of "+h.name+" to run the installed binary", func() bool {
 		_, err := h.run(t.Context(), "sh", "-ec", "for u in "+units+`; do test "/proc/$(systemctl show --value -p MainPID $u)/exe" -ef /usr/bin/headgate; done`)
@@ -155,7 +158,7 @@ func (h *host) runsOnly(t *testing.T, version string) {
 	})
 }
 
-// awaitVersion waits until the host serves with that version, which may be one without status --wait.
+// awaitVersion waits until the host is healthy with that version. It polls for an old release, which may lack `headgate status --wait`.
 func (h *host) awaitVersion(t *testing.T, version string) {
 	t.Helper()
 	h.runsOnly(t, version)

@@ -18,10 +18,12 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// backendWord is what the backend answers.
+// This file has the servers that the booted hosts talk to, a backend and an API server, and basic checks of a host from a client's side.
+
+// backendBody is the body of the backend's responses.
 const backendWord = "the shop is open"
 
-// objects are what is served: one host, whose backend is the test.
+// shopManifests has one Ingress, which routes hostName to the backend in the test process.
 const objects = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -50,40 +52,42 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
 `
 
-// holdPath is answered in two parts: the second one when the test says so.
+// For holdPath, the backend sends the first half of the body, and holds back the rest until the test calls releaseHeld.
+// Tests use this to keep a request open during a restart or a failover.
 const holdPath = "/hold"
 
-// backend is the pod.
+// backend is an HTTP server in the test process that acts as the pod.
 type backend struct{ release chan struct{} }
 
-// let has n of the requests to holdPath get their second part.
+// releaseHeld completes n of the open responses to holdPath.
 func (b *backend) let(t *testing.T, n int) {
 	t.Helper()
 	for range n {
 		select {
 		case b.release <- struct{}{}:
 		case <-time.After(bootLimit):
-			t.Error("no request waits for its second part") // its reader says why
+			t.Error("no request waits for its second part") // the code that reads the response reports the cause
 			return
 		}
 	}
 }
 
-// filler is sent between the two parts. The proxy ends an answer after 60 s of silence, and on a busy machine an upgrade takes longer.
+// filler is sent every 30 s while a response is held. The proxy aborts a response after 60 s without data, and an upgrade can take
+// longer than that on a busy machine.
 const filler = "."
 
-// hold answers in two parts, which together are backendWord.
+// serveHeld handles holdPath. The response header "Source" tells the test from which address the connection came.
 func (b *backend) hold(w http.ResponseWriter, r *http.Request) {
 	const first = len(backendWord) / 2
 	w.Header().Set("Source", r.RemoteAddr)
 	for text := backendWord[:first]; ; text = filler {
-		_, _ = io.WriteString(w, text) // a client that left is not told
+		_, _ = io.WriteString(w, text) // Flush reports the error
 		if err := http.NewResponseController(w).Flush(); err != nil {
-			return // likewise
+			return // the client has left
 		}
 		select {
 		case <-b.release:
-			_, _ = io.WriteString(w, backendWord[first:]) // likewise
+			_, _ = io.WriteString(w, backendWord[first:]) // fails only if the client has left
 			return
 		case <-r.Context().Done():
 			return
@@ -92,13 +96,13 @@ func (b *backend) hold(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readHeld reads an answer of hold to its end, and leaves the filler out.
+// readHeld reads the whole body of a response to holdPath, and removes the filler.
 func readHeld(response *http.Response) (string, error) {
 	body, err := io.ReadAll(response.Body)
 	return strings.ReplaceAll(string(body), filler, ""), errors.Join(err, response.Body.Close())
 }
 
-// startBackend answers on the lab's network until the test ends.
+// startBackend runs the backend on the hosts' network until the test ends. On a WebSocket, it echoes what it receives.
 func startBackend(t *testing.T) *backend {
 	t.Helper()
 	b := &backend{make(chan struct{})}
@@ -118,8 +122,8 @@ func startBackend(t *testing.T) *backend {
 			}
 			return
 		}
-		_, _ = io.Copy(io.Discard, r.Body)    // likewise
-		_, _ = io.WriteString(w, backendWord) // a client that left is not told
+		_, _ = io.Copy(io.Discard, r.Body) // both calls fail only if the client has left
+		_, _ = io.WriteString(w, backendWord)
 	})
 	answers.HandleFunc(holdPath, b.hold)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: answers}
@@ -128,8 +132,8 @@ func startBackend(t *testing.T) *backend {
 	return b
 }
 
-// startCluster gives a real API server with the objects and the shipped roles, and a kubeconfig with which the
-// lab's hosts reach it.
+// startCluster starts a real API server, and applies the packaged RBAC roles and shopManifests.
+// It also returns the content of a kubeconfig with which the booted hosts can reach the server.
 func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) {
 	t.Helper()
 	if err := makeBridge(); err != nil {
@@ -148,7 +152,7 @@ func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) 
 	}
 	for _, c := range config.Clusters {
 		c.Server = "https://" + forward(t, strings.TrimPrefix(c.Server, "https://"))
-		c.TLSServerName = "127.0.0.1" // whom its certificate names
+		c.TLSServerName = "127.0.0.1" // the name in the API server's certificate
 	}
 	text, err := clientcmd.Write(*config)
 	if err != nil {
@@ -157,7 +161,7 @@ func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) 
 	return cluster, string(text)
 }
 
-// forward makes an address of loopback reachable from the lab's hosts.
+// exposeToHosts makes a server on loopback reachable from the booted hosts, and returns the address that they must use.
 func forward(t *testing.T, to string) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
@@ -174,7 +178,7 @@ func relayAll(t *testing.T, l net.Listener, to string) {
 		for {
 			from, err := l.Accept()
 			if err != nil {
-				return // the end of the test
+				return // the listener was closed
 			}
 			go relay(from, to)
 		}
@@ -185,17 +189,17 @@ func relay(from net.Conn, to string) {
 	defer func() { _ = from.Close() }()
 	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", to)
 	if err != nil {
-		return // the API server is down, and that is what the client sees
+		return // the target is down, so close the client's connection
 	}
 	defer func() { _ = conn.Close() }()
 	go func() {
-		_, _ = io.Copy(conn, from) // its end is told by closing
+		_, _ = io.Copy(conn, from) // any error just ends the connection
 		_ = conn.Close()
 	}()
-	_, _ = io.Copy(from, conn) // likewise
+	_, _ = io.Copy(from, conn)
 }
 
-// serves waits until the address answers, and gives the time that it took.
+// awaitServing waits until a request to the address reaches the backend, and returns how long that took.
 func serves(t *testing.T, address string, limit time.Duration) time.Duration {
 	t.Helper()
 	client := newClient(address)
@@ -215,19 +219,19 @@ func serves(t *testing.T, address string, limit time.Duration) time.Duration {
 	return time.Since(from)
 }
 
-// refuses reports whether nobody listens there.
+// checkPortClosed returns an error if the port accepts a connection.
 func refuses(address, port string) error {
 	conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, port), time.Second)
 	if err == nil {
-		return errors.Join(errors.New("somebody listens"), conn.Close())
+		return errors.Join(errors.New("the port accepts connections"), conn.Close())
 	}
 	return nil
 }
 
-// uploads demands that a request with a body that does not fit into nginx's memory is answered.
+// assertLargeUploadWorks sends a body that is too large for nginx's memory buffer. That checks that nginx can write its temporary files.
 func uploads(t *testing.T, address string) {
 	t.Helper()
-	const size = 1 << 20 // as much as is allowed by default
+	const size = 1 << 20 // the default limit for request bodies
 	client := newClient(address)
 	defer client.CloseIdleConnections()
 	response, err := client.Post("http://"+hostName+"/", "application/octet-stream", strings.NewReader(strings.Repeat("x", size)))
@@ -235,7 +239,7 @@ func uploads(t *testing.T, address string) {
 		t.Errorf("upload of %d bytes: %v", size, err)
 		return
 	}
-	defer func() { _ = response.Body.Close() }() // only read from
+	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode != http.StatusOK {
 		t.Errorf("upload of %d bytes: status %d", size, response.StatusCode)
 	}

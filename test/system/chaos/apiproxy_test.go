@@ -24,20 +24,20 @@ import (
 	"headgate/test/kit/product"
 )
 
-// apiProxy stands between the daemon and the API server and plays a bad network and a busy server.
+// apiProxy is a reverse proxy between headgate's daemon and the Kubernetes API server. It simulates network faults and server overload.
 type apiProxy struct {
 	server  *httptest.Server
 	network *network
-	busy    atomic.Bool  // answer 429
-	refused atomic.Int64 // answers 429 that were given
-	gone    atomic.Int64 // answers that told of a resourceVersion that is too old
+	busy    atomic.Bool  // if true, every request gets 429
+	refused atomic.Int64 // the number of 429 responses
+	gone    atomic.Int64 // the number of responses that rejected a resourceVersion as too old
 }
 
 func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
 	t.Helper()
 	to, err := url.Parse(c.URL)
 	product.Must(t, err)
-	config := rest.AnonymousClientConfig(c.Config()) // who asks is told by the request
+	config := rest.AnonymousClientConfig(c.Config()) // the forwarded requests carry their own credentials
 	transport, err := rest.TransportFor(config)
 	product.Must(t, err)
 	p := &apiProxy{network: &network{}}
@@ -47,7 +47,7 @@ func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
 		FlushInterval:  -1,
 		ModifyResponse: p.look,
 		ErrorLog:       slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
-		// As if the server itself were away: nobody is there to answer.
+		// If the API server is down, abort the request instead of sending a 502, as a direct connection would fail too.
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
 	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +71,8 @@ func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
 	return p
 }
 
-// look counts the answers that make a client list again: status 410, or an event of that code within a watch.
+// countExpiredVersions counts the responses that force a client to list all objects again.
+// Such a response has status 410, or is a watch whose body contains an error event with that code.
 func (p *apiProxy) look(res *http.Response) error {
 	if res.StatusCode == http.StatusGone {
 		p.gone.Add(1)
@@ -80,6 +81,7 @@ func (p *apiProxy) look(res *http.Response) error {
 	return nil
 }
 
+// inspectedBody searches a streamed response for that error event.
 type watched struct {
 	io.ReadCloser
 	proxy *apiProxy
@@ -93,10 +95,10 @@ func (b *watched) Read(buffer []byte) (int, error) {
 	return n, err
 }
 
-// kubeconfig gives the text of one that goes through the proxy with the token.
+// kubeconfig returns the content of a kubeconfig that connects through the proxy with a bearer token.
 func (p *apiProxy) kubeconfig(token string) string { return p.kubeconfigWith("token: " + token) }
 
-// kubeconfigWith is kubeconfig with the user's fields.
+// kubeconfigWithUser is like kubeconfig, but takes the YAML fields of the user, such as "tokenFile: /path".
 func (p *apiProxy) kubeconfigWith(user string) string {
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.server.Certificate().Raw})
 	return fmt.Sprintf(`
@@ -109,7 +111,7 @@ current-context: x
 `, p.server.URL, base64.StdEncoding.EncodeToString(authority), user)
 }
 
-// tokenIn takes the token out of a kubeconfig.
+// readToken returns the bearer token of a kubeconfig file.
 func tokenIn(t *testing.T, path string) string {
 	t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", path)
@@ -117,18 +119,18 @@ func tokenIn(t *testing.T, path string) string {
 	return config.BearerToken
 }
 
-// replaceKubeconfig puts another file in the place of the daemon's kubeconfig, as an administrator does.
+// replaceKubeconfig replaces the kubeconfig file of the running daemon.
 func (w *world) replaceKubeconfig(text string) { product.Replace(w.t, w.kubeconfig, text) }
 
-// network is the way between daemon and proxy.
+// faultyNetwork tracks the connections from the daemon to the apiProxy, and can close or stall them.
 type network struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	conns map[*conn]struct{}
 	down  bool // new connections are closed at once
 	mute  bool // new connections hang
 }
 
-// cut closes every connection, and new ones at once.
+// disconnect closes all connections, and rejects new connections until restore is called.
 func (n *network) cut() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -139,7 +141,7 @@ func (n *network) cut() {
 	}
 }
 
-// hang lets nothing pass any more, and tells nobody: neither the connections that are there nor new ones.
+// stall blocks all data on existing and new connections without closing them, like a firewall that drops packets.
 func (n *network) hang() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -149,14 +151,14 @@ func (n *network) hang() {
 	}
 }
 
-// flow lets new connections work. Those that hang stay dead.
+// restore lets new connections work again. Stalled connections stay stalled.
 func (n *network) flow() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.down, n.mute = false, false
 }
 
-// gate is a listener whose connections go through a network.
+// faultyListener is a listener whose connections are subject to the faults of a faultyNetwork.
 type gate struct {
 	net.Listener
 	network *network
@@ -176,6 +178,7 @@ func (g *gate) Accept() (net.Conn, error) {
 	}
 }
 
+// add wraps and tracks a new connection. It returns nil while the network is disconnected.
 func (n *network) add(raw net.Conn) *conn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -192,12 +195,12 @@ func (n *network) add(raw net.Conn) *conn {
 	return c
 }
 
-// conn is a connection that may hang until it is closed.
+// faultyConn is a connection that can be stalled. Its reads and writes then block until it is closed.
 type conn struct {
 	net.Conn
 	network *network
 	hangs   atomic.Bool
-	closed  context.Context //nolint:containedctx // it is the end of the connection, to wait for
+	closed  context.Context //nolint:containedctx // only signals that the connection was closed
 	close   context.CancelFunc
 }
 

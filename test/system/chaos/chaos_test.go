@@ -1,7 +1,6 @@
-// Package chaos kills, cuts and breaks every part of a running gateway, one after the other and at random, while
-// requests run all the time: real nginx, real API server, the headgate binary. What is asserted is always the same:
-// no request fails but those that were in flight in the part that was killed, and in the end the right state is
-// served everywhere.
+// Package chaos injects faults into a running gateway under constant client load. It uses a real nginx, a real API server and the
+// headgate binary. Every scenario asserts the same two things: the only requests that fail are those in flight in a killed process,
+// and the gateway serves the correct state in the end.
 package chaos
 
 import (
@@ -13,13 +12,13 @@ import (
 
 func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
-// part is one fault. It leaves the world well.
+// scenario injects one kind of fault. It must leave the gateway healthy, because the next scenario reuses it.
 type part struct {
 	name string
 	run  func(*world)
 }
 
-// TestChaos runs its groups side by side, each with an API server and a gateway of its own.
+// TestChaos runs groups of scenarios in parallel. Each group has its own API server and gateway.
 func TestChaos(t *testing.T) {
 	for address, name := range map[string]string{backendA: "a", backendB: "b", backendF: "f"} {
 		serveBackend(t, address, name)
@@ -55,7 +54,7 @@ func TestChaos(t *testing.T) {
 	t.Run("files", files)
 }
 
-// inTurn runs parts in one world. After a failure the next part gets a new one.
+// runScenarios runs the scenarios in order against one gateway. After a failure, the next scenario gets a new gateway.
 func inTurn(t *testing.T, rate int, parts []part) {
 	var w *world
 	for _, part := range parts {

@@ -13,15 +13,20 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails.
+// Client load runs during each scenario, and stopping the load checks that no request has failed.
+
+// isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func unwell(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
 
-// apiGone: what was served is served on; a daemon that starts now has the state log alone, and says so.
+// testAPIServerDown kills the API server. The gateway must keep serving. A daemon that starts during the outage must restore the last
+// known good state from disk, and report that in its status and log.
 func apiGone(w *world) {
 	w.change()
 	w.changeServed()
 	l := w.load()
 	w.cluster.Kill(w.t)
-	w.Await(w.t, "the API server is missed", unwell)
+	w.Await(w.t, "the daemon reports the outage", unwell)
 	l.awaitRequests(50)
 
 	w.Kill()
@@ -30,29 +35,29 @@ func apiGone(w *world) {
 	lastKnownGood := func(s admin.Status) bool {
 		return s.LastKnownGood && !s.Source.Synced && !s.Source.Healthy && s.Counts.Hosts > 0
 	}
-	w.Await(w.t, "last known good is told", lastKnownGood)
+	w.Await(w.t, "last known good is reported", lastKnownGood)
 	w.told(mark, "last known good")
 	w.changeServed()
 	l.awaitRequests(50)
 
-	// The whole host boots, and the cluster is away.
+	// Simulate a reboot of the host while the API server is still down.
 	w.Kill()
 	l.outage(func() {
 		l.kill(w.killNginx)
 		w.start()
 		w.listening()
 	})
-	w.Await(w.t, "last known good is told", lastKnownGood)
+	w.Await(w.t, "last known good is reported", lastKnownGood)
 	w.changeServed()
 	l.awaitRequests(50)
 
 	w.cluster.Resume(w.t)
-	w.Await(w.t, "read again", well)
+	w.Await(w.t, "the daemon reads the cluster again", well)
 	l.stop()
 }
 
-// watchCompacted: what happened while the daemon was cut off is not in the API server's memory any more; things are gone of
-// which no event will tell.
+// testWatchHistoryLost deletes an Ingress while the daemon is disconnected, and restarts the API server to clear its event history.
+// The daemon never gets an event for the deletion, so it must find out by listing all objects again.
 func watchCompacted(w *world) {
 	lost := ingress("lost", "lost.test", "b")
 	w.cluster.Apply(w.t, lost)
@@ -78,7 +83,7 @@ func watchCompacted(w *world) {
 	l.stop()
 }
 
-// apiRestarted: first it is a restart, then time runs backwards in the cluster.
+// testEtcdRestored first restarts the API server, and then restores an older backup of etcd. The gateway must return to the older state.
 func apiRestarted(w *world) {
 	older, younger := ingress("older", "older.test", "b"), ingress("younger", "younger.test", "b")
 	w.cluster.Apply(w.t, older)
@@ -108,9 +113,10 @@ func apiRestarted(w *world) {
 	l.stop()
 }
 
-// absurdLoss: most of what the daemon serves is gone when its connection comes back. That may not be true.
+// testMassRouteLoss deletes most Ingresses while the daemon is disconnected. A faulty API server could cause the same picture, so the
+// daemon's loss guard must keep serving the vanished routes until the administrator accepts the loss.
 func absurdLoss(w *world) {
-	const many = 60 // more than half of all that there is
+	const many = 60 // more than half of all routes
 	all := ""
 	for i := range many {
 		all += "---" + ingress(fmt.Sprintf("doubtful-%d", i), fmt.Sprintf("doubtful-%d.test", i), "b")
@@ -128,21 +134,22 @@ func absurdLoss(w *world) {
 		return h != nil && h.Before.Routes >= many && h.Now.Routes < many/2 && len(s.Degraded()) > 0
 	})
 	w.serves(target{"http://doubtful-0.test/", "b"})
-	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // what is new is served anyway
+	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // new routes are served even while old routes are held
 	var accepted admin.Acceptance
 	if err := admin.Call(w.t.Context(), w.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Logf("let go: %+v", accepted.Held) // null on a machine so slow that a second reading has confirmed the loss
+	// Held is nil if the machine is so slow that the daemon has already confirmed the loss by reading the cluster again.
+	w.t.Logf("accepted the loss of %+v", accepted.Held)
 	w.awaitCode("http://doubtful-0.test/", http.StatusNotFound)
 	w.Await(w.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.Held == nil && well(s) })
 	l.stop()
 }
 
-// endpointsLost: most endpoints go while the API server is away. The proxy keeps them, requests go on, and a complete reading in
-// good order lets them go, without anybody's word.
+// testMassEndpointLoss removes most endpoints while the daemon is disconnected. The loss guard must keep them at first.
+// It must release them by itself once a complete read over a stable connection confirms the loss.
 func endpointsLost(w *world) {
-	const many = 60 // more than half of all that there are
+	const many = 60 // more than half of all endpoints
 	crowd := func(n int) string {
 		peers := []string{backendB}
 		for i := range n - 1 {
@@ -174,18 +181,18 @@ func endpointsLost(w *world) {
 		h := s.LossGuard.Held
 		return h != nil && h.Before.Endpoints >= many && h.Now.Endpoints < many/2
 	})
-	// What is new is served. What the same change deletes may have gone after the loss, and is then held with it.
+	// Check only that the change's new route is served. The route that the change deleted may be held together with the endpoints.
 	w.serves(target{"http://" + w.changeHost() + "/", "b"})
 	peers(many)
-	// The guard waits for half a minute without trouble before it asks for another reading.
-	w.Await(w.t, "the loss is let go", func(s admin.Status) bool { return s.LossGuard.Held == nil })
+	// The loss guard reads the cluster again after the connection has been stable for 30 s.
+	w.Await(w.t, "the lost endpoints are released", func(s admin.Status) bool { return s.LossGuard.Held == nil })
 	peers(1)
 	w.serves(target{"http://crowd.test/", "b"})
 	w.cluster.Delete(w.t, crowd(1))
 	l.stop()
 }
 
-// watchHangs: the connection is there, and nothing comes.
+// testWatchHangs stalls the daemon's connections without closing them. The daemon must detect that and reconnect.
 func watchHangs(w *world) {
 	l := w.load()
 	w.api.network.hang()
@@ -203,9 +210,9 @@ func tooManyRequests(w *world) {
 	l := w.load()
 	w.api.busy.Store(true)
 	before := w.api.refused.Load()
-	w.api.network.cut() // so that watches must be asked for again
+	w.api.network.cut() // forces the daemon to request its watches again
 	w.api.network.flow()
-	w.Await(w.t, "the refusals are told", unwell)
+	w.Await(w.t, "the 429 responses are reported", unwell)
 	w.change()
 	product.Eventually(w.t, func() error {
 		if n := w.api.refused.Load() - before; n < 5 {
@@ -218,8 +225,8 @@ func tooManyRequests(w *world) {
 	l.stop()
 }
 
-// credentialsReplaced: a token that expires is told of, a new one is used without a restart, in its own file and in the
-// kubeconfig.
+// testCredentialsReplaced checks that the daemon reports a rejected token, and picks up a new token without a restart.
+// The token is first in a separate tokenFile, and then in the kubeconfig itself.
 func credentialsReplaced(w *world) {
 	l := w.load()
 	pid := w.Cmd.Process.Pid
@@ -230,7 +237,7 @@ func credentialsReplaced(w *world) {
 	w.switched(mark)
 
 	w.expireTokens()
-	s := w.Await(w.t, "the refusal is told", unwell)
+	s := w.Await(w.t, "the rejected token is reported", unwell)
 	if !strings.Contains(s.Source.Error, "401") || !strings.Contains(s.Source.Error, "renew the token") {
 		w.t.Errorf("the status says %q of a token that is not accepted", s.Source.Error)
 	}
@@ -246,28 +253,28 @@ func credentialsReplaced(w *world) {
 	w.change()
 	w.changeServed()
 
-	// What cannot be read changes nothing.
+	// If the kubeconfig becomes invalid, the daemon must report that and keep using the previous kubeconfig.
 	w.replaceKubeconfig("{")
-	s = w.Await(w.t, "the broken file is told", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "kubeconfig") })
+	s = w.Await(w.t, "the broken file is reported", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "kubeconfig") })
 	w.change()
 	w.changeServed()
 	mark = w.mark()
 	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
 	w.switched(mark)
-	if s = w.Await(w.t, "well", well); s.PID != pid {
+	if s = w.Await(w.t, "the daemon is healthy", well); s.PID != pid {
 		w.t.Errorf("the daemon was restarted: %d, was %d", s.PID, pid)
 	}
 	l.stop()
 }
 
-// switched waits until the new kubeconfig is in use.
+// awaitNewKubeconfig waits until the daemon has read the cluster with the new kubeconfig. It searches the log from logOffset on.
 func (w *world) switched(mark int) {
 	w.t.Helper()
 	w.told(mark, "the cluster is read completely")
 	w.Await(w.t, "the new kubeconfig is used", well)
 }
 
-// expireTokens makes all tokens of the daemon's ServiceAccount invalid: it is another one of the same name now.
+// expireTokens invalidates all tokens of the daemon's ServiceAccount, by deleting and recreating the account.
 func (w *world) expireTokens() {
 	w.t.Helper()
 	account := "apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: headgate, namespace: headgate-system}\n"
@@ -275,7 +282,8 @@ func (w *world) expireTokens() {
 	w.cluster.Apply(w.t, account)
 }
 
-// clockSkew: a clock that is wrong makes certificates look expired or not yet valid. They are served, and it is told.
+// testClockSkew simulates a wrong clock with certificates that are not yet valid or have expired.
+// The gateway must serve them anyway, and report a warning.
 func clockSkew(w *world) {
 	l := w.load()
 	for _, skew := range []struct {
@@ -283,7 +291,7 @@ func clockSkew(w *world) {
 		reason    string
 	}{{time.Hour, "CertificateNotYetValid"}, {-25 * time.Hour, "CertificateExpired"}} {
 		w.cluster.Apply(w.t, product.TLSSecret("tls", certificate(w.t, "tls.test", time.Now().Add(skew.notBefore))))
-		w.Await(w.t, skew.reason+" is told", func(s admin.Status) bool {
+		w.Await(w.t, skew.reason+" is reported", func(s admin.Status) bool {
 			for _, p := range s.Problems {
 				if p.Reason == skew.reason && p.Warning {
 					return well(s)
