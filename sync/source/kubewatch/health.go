@@ -25,40 +25,41 @@ import (
 )
 
 const (
-	// pollInterval and pollTimeout add up to the time in which a silent API server is noticed. giveWayAfter in vip/speaker must be longer
-	// than pollInterval, and all three together must stay well below the 15 s that a handover may take.
+	// An unresponsive API server is noticed within pollInterval plus pollTimeout. giveWayAfter in vip/speaker, the delay before this host
+	// hands its virtual IPs to a healthier one, must exceed pollInterval. The sum of all three must stay well below the 15 s that such a
+	// handover may take.
 	pollInterval  = 3 * time.Second
 	retryInterval = time.Second
 	pollTimeout   = 3 * time.Second
-	// failuresToReport keeps one lost packet from counting as an outage.
+	// failuresToReport is how many polls must fail in a row, so that one lost packet does not count as an outage.
 	failuresToReport = 2
 
 	readyPath = "/readyz"
 )
 
-// health tracks the state of one connection. It observes every answer, and also polls /readyz, because client-go's informers do not report
-// refused connections, and an idle watch looks like a dead one.
+// healthMonitor tracks the health of a connection to the Kubernetes API server. It observes every response, and also polls /readyz,
+// because client-go's informers do not report refused connections, and a dead watch looks like an idle one.
 type health struct {
 	log        *slog.Logger
 	kubeconfig string
-	nudge      chan struct{} // capacity 1: something failed, look now
-	// mark is called for each sign of trouble; settled is true once the session has read everything.
+	nudge      chan struct{} // capacity 1; triggers an immediate poll after a failed request
+	// recordFault is called for each sign of an unstable connection.
 	mark    func(what string)
-	settled atomic.Bool
-	// back is called when the server answers after a failure, until it returns true.
+	settled atomic.Bool // true once the informers have finished their initial lists
+	// onRecovery is called when the server responds again after a failure, and after each further poll until it returns true.
 	back func(ctx context.Context, outage bool) bool
 	// failed is called after each failed poll. It must not block.
 	failed func()
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	healthy     bool
 	since       time.Time
 	lastError   string
-	refused     bool // the last poll was answered with 401
+	refused     bool // the last poll got a 401
 	unknownCA   bool // the last poll could not verify the server
 	lastContact time.Time
 	failures    int
-	forbidden   map[read]string // what to add to the role
+	forbidden   map[read]string // for each denied request, the RBAC rule to add
 	missing     []string        // see Health.MissingPermissions
 }
 
@@ -106,7 +107,7 @@ func (h *health) run(ctx context.Context, client rest.Interface) {
 			wait = retryInterval
 		}
 		timer.Reset(wait)
-		// This poll also covers earlier failures.
+		// Drop a pending trigger, because this poll has covered it.
 		select {
 		case <-h.nudge:
 		default:
@@ -119,13 +120,13 @@ func poll(ctx context.Context, client rest.Interface) error {
 	defer cancel()
 	err := client.Get().AbsPath(readyPath).Do(ctx).Error()
 	if apierrors.IsForbidden(err) {
-		// The server is up and knows us; only /readyz is forbidden.
+		// The server is up and accepts our credentials; only /readyz is forbidden.
 		return nil
 	}
 	return err
 }
 
-// take handles the result of one poll, and reports whether it was good.
+// recordPoll updates the state with the result of a poll, and reports whether the poll succeeded.
 func (h *health) take(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -173,7 +174,7 @@ func (h *health) explain(err error) string {
 		return fmt.Sprintf("its name %s does not resolve: %s", dns.Name, dns.Err)
 	}
 	text := err.Error()
-	// The address and the local port differ from one attempt to the next.
+	// Cut off the request's URL, so that the message stays the same from one attempt to the next.
 	if i := strings.LastIndex(text, readyPath+`": `); i >= 0 {
 		text = text[i+len(readyPath)+3:]
 	}
@@ -191,7 +192,7 @@ func (h *health) isRefused() bool {
 // wrap is a transport.WrapperFunc.
 func (h *health) wrap(next http.RoundTripper) http.RoundTripper { return &observer{h, next} }
 
-// observer looks at each answer.
+// observer is an HTTP transport that reports each response and error to the monitor.
 type observer struct {
 	health *health
 	next   http.RoundTripper
@@ -223,11 +224,11 @@ func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 // WrappedRoundTripper lets client-go find the transport, to close its connections.
 func (o *observer) WrappedRoundTripper() http.RoundTripper { return o.next }
 
-// observedBody says when a watch breaks off, which is the first sign of an API server that goes away.
+// observedBody reports a watch stream that breaks off, which is the first sign that the API server is going down.
 type observedBody struct {
 	io.ReadCloser
 	health *health
-	ended  func() bool // by ourselves
+	ended  func() bool // reports whether we canceled the request ourselves
 }
 
 func (b *observedBody) Read(p []byte) (int, error) {
@@ -247,7 +248,7 @@ func (h *health) contact() {
 	h.lastContact = time.Now()
 }
 
-// answered keeps which reads are refused.
+// recordResponse records faults, and tracks which lists and watches RBAC denies.
 func (h *health) answered(request *http.Request, status int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -275,7 +276,8 @@ func (h *health) answered(request *http.Request, status int) {
 	}
 }
 
-// anew reports whether a request lists everything again. A request by name may be a first one.
+// isFullList reports whether a request fetches all objects of a resource. Requests for a single name do not count, because new ones
+// start during normal operation.
 func anew(request *http.Request, r read) bool {
 	query := request.URL.Query()
 	if strings.Contains(query.Get("fieldSelector"), "metadata.name=") {
@@ -284,15 +286,15 @@ func anew(request *http.Request, r read) bool {
 	return r.verb == "list" || query.Get("sendInitialEvents") == "true"
 }
 
-// troubling reports whether a status makes later data doubtful: the API server has a fault, does not know us, or has dropped what a watch
-// needs (410).
+// isFaultStatus reports whether a status code suggests that later data may be unreliable: a server error, rejected credentials,
+// throttling, or an expired watch (410).
 func troubling(status int) bool {
 	return status >= http.StatusInternalServerError || status == http.StatusUnauthorized ||
 		status == http.StatusTooManyRequests || status == http.StatusGone
 }
 
-// allow forgets a refusal. A watch comes after the list, or brings what a list would (KEP-3157): where it
-// is allowed, a list that was refused is not needed.
+// clearForbidden forgets that a request was denied. A successful watch also clears the list of the same resource, because a watch
+// either follows a successful list or replaces it (KEP-3157).
 func (h *health) allow(r read) {
 	allowed := []read{r}
 	if r.verb == "watch" {
@@ -313,8 +315,8 @@ type read struct {
 	verb, group, resource, namespace string
 }
 
-// readOf takes a request of an informer apart: /api/v1/[namespaces/NS/]RESOURCE or
-// /apis/GROUP/VERSION/[namespaces/NS/]RESOURCE.
+// parseResourceRead parses an informer's request, whose path is /api/v1/[namespaces/NS/]RESOURCE or
+// /apis/GROUP/VERSION/[namespaces/NS/]RESOURCE. It returns false for any other request.
 func readOf(request *http.Request) (read, bool) {
 	if request.Method != http.MethodGet || request.URL.Query().Get("limit") == strconv.Itoa(probeLimit) {
 		return read{}, false
@@ -323,7 +325,7 @@ func readOf(request *http.Request) (read, bool) {
 	if watch := request.URL.Query().Get("watch"); watch == "true" || watch == "1" {
 		r.verb = "watch"
 	}
-	// A server behind a proxy may have a path of its own in front.
+	// If the server is behind a proxy, the path may have an additional prefix.
 	parts := strings.Split(strings.Trim(request.URL.Path, "/"), "/")
 	switch {
 	case slices.Contains(parts, "apis"):
@@ -353,7 +355,7 @@ func readOf(request *http.Request) (read, bool) {
 	return r, true
 }
 
-// advice is the rule that is missing, ready to be put into a role.
+// advice returns a message with the RBAC rule that would allow the request.
 func (r read) advice() string {
 	role := "ClusterRole"
 	where := ""

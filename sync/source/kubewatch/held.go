@@ -15,31 +15,30 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Secrets are read in more ways than other kinds.
+// Secrets are stored under three kind names, depending on how they are read. secretKind is for the TLS Secrets, which are listed.
 const (
 	secretKind = "Secret"
-	// namedKind are Secrets that are read by name. They are kept apart from the listed ones, so that the two watches cannot overwrite each
-	// other.
+	// namedKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
 	namedKind = "Secret by name"
-	// leftOutKind are Secrets that would be read by their names if fewer were named.
+	// overLimitKind is for placeholders of Secrets that are not read, because the limit on individual watches is reached.
 	leftOutKind = "Secret left out"
 )
 
-// identity names an object over all kinds.
+// objectID identifies an object across all kinds.
 type identity struct {
 	kind string
 	key  snapshot.Key
 }
 
-// held is the trimmed copy that an informer stores instead of the object. The whole objects of 10,000 Ingresses and 100,000 endpoints take
-// twice the memory.
+// cachedObject is the trimmed copy that an informer stores in place of a Kubernetes object. With 10,000 Ingresses and 100,000
+// endpoints, the full objects would take twice as much memory.
 type held struct {
 	id      identity
 	uid     types.UID
-	version string          // resourceVersion
-	value   snapshot.Object // nil for an object that is of no use
-	fault   *snapshot.Fault
-	status  *snapshot.Observed // for the kinds with conditions
+	version string             // resourceVersion
+	value   snapshot.Object    // nil if headgate has no use for the object
+	fault   *snapshot.Fault    // set if the object cannot be converted
+	status  *snapshot.Observed // only for kinds whose status has conditions
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
@@ -52,8 +51,8 @@ func (h *held) sameAs(other any) bool {
 	return ok && h.value == o.value && h.fault == o.fault
 }
 
-// memo converts objects, and returns the same copy for the same version of an object. So a relist, a reconnect or a new kubeconfig does not
-// make everything look changed.
+// objectCache converts Kubernetes objects into trimmed copies, and returns the same pointer for the same version of an object. Changes
+// are detected by comparing pointers, so a relist, a reconnect or a new kubeconfig does not make every object look changed.
 type memo struct {
 	mu    sync.Mutex // guards known
 	known map[identity]*held
@@ -61,7 +60,7 @@ type memo struct {
 
 func newMemo() *memo { return &memo{known: map[identity]*held{}} }
 
-// transform converts the objects of one kind. What was converted before passes.
+// transform returns an informer's transform function for a kind. An object that is already converted is passed through.
 func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
 	return func(in any) (any, error) {
 		o, ok := in.(metav1.Object)
@@ -75,12 +74,13 @@ func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
 	}
 }
 
+// convertWithStatus converts a custom resource, and keeps its status separately as JSON.
 func (m *memo) holdWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*held, error) {
 	status, err := json.Marshal(in.Object["status"])
 	if err != nil {
 		return nil, err
 	}
-	if kind.Name != "Gateway" { // two thirds of a route, and of no use
+	if kind.Name != "Gateway" { // Only a Gateway's conversion needs these fields, which make up two thirds of a route.
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
 	}
@@ -97,7 +97,7 @@ func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 	if !ok {
 		return kind.Trim(in)
 	}
-	// By way of JSON, whose errors name the field.
+	// Convert through JSON, because the decoder's errors name the invalid field.
 	text, err := custom.MarshalJSON()
 	if err != nil {
 		return nil, err
@@ -115,7 +115,8 @@ func (m *memo) transformNamed(in any) (any, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {
-			if keeps(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth { // of a BGPPeer
+			// The password is needed for MetalLB's BGPPeers.
+			if keeps(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth {
 				out.Data[key] = text
 			}
 		}
@@ -123,6 +124,7 @@ func (m *memo) transformNamed(in any) (any, error) {
 	}), nil
 }
 
+// getOrConvert returns the cached copy of this version of an object, or calls convert and caches the result.
 func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *held {
 	id := identity{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
 	m.mu.Lock()
@@ -137,7 +139,7 @@ func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Obje
 		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
 	}
 	if before != nil && reflect.DeepEqual(before.value, fresh.value) {
-		fresh.value = before.value // nothing changed that is kept, as with the heartbeat of a Node
+		fresh.value = before.value // Only fields that are trimmed away have changed, such as a Node's heartbeat.
 	}
 	m.mu.Lock()
 	m.known[id] = fresh
@@ -145,7 +147,7 @@ func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Obje
 	return fresh
 }
 
-// drop forgets an object that is gone, unless a newer one has its name already.
+// drop removes a deleted object from the cache, unless a newer object has already taken its name.
 func (m *memo) drop(h *held) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +156,7 @@ func (m *memo) drop(h *held) {
 	}
 }
 
-// keep forgets what is not there any more.
+// retain removes all objects for which exists returns false.
 func (m *memo) keep(has func(identity) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -165,7 +167,7 @@ func (m *memo) keep(has func(identity) bool) {
 	}
 }
 
-// handler brings the events of one kind into the tables.
+// handler applies an informer's events to the tables, from which snapshots of the cluster are made.
 type handler struct {
 	kind    string
 	tables  *tables
@@ -181,7 +183,7 @@ func (h *handler) OnAdd(in any, _ bool) {
 	}
 }
 
-// OnUpdate implements cache.ResourceEventHandler. A relist brings what did not change, too.
+// OnUpdate implements cache.ResourceEventHandler. After a relist, it is also called for unchanged objects.
 func (h *handler) OnUpdate(before, in any) {
 	if o, ok := in.(*held); ok && !o.sameAs(before) {
 		h.tables.put(o)
@@ -191,8 +193,8 @@ func (h *handler) OnUpdate(before, in any) {
 	}
 }
 
-// OnDelete implements cache.ResourceEventHandler. When the watch missed a deletion, only the last known state comes, or
-// even just the key.
+// OnDelete implements cache.ResourceEventHandler. If the watch missed the deletion, it receives only the last known state, or just the
+// key.
 func (h *handler) OnDelete(in any) {
 	id := identity{kind: h.kind}
 	if unknown, ok := in.(cache.DeletedFinalStateUnknown); ok {

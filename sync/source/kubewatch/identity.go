@@ -11,14 +11,17 @@ import (
 	"headgate/internal/wakeup"
 )
 
+// This file detects that a replaced kubeconfig points to a different cluster, which may be an accident. A new kubeconfig starts a
+// candidate session (a client with its informers), which normally replaces the current session once it has listed all objects.
+
 const (
-	// identityPeriod is the time between two reads of the identity, and identityRetry the time after a read has failed.
+	// identityPeriod is how often the cluster's identity is read, and identityRetry is the delay after a failed read.
 	identityPeriod = time.Minute
 	identityRetry  = time.Second
-	// identityAttempts is how many reads a new session waits for. After that its identity is unknown for now.
+	// identityAttempts is how many reads a new session waits for, before it continues without knowing the identity.
 	identityAttempts = 3
-	// goneAfter is how long the previous cluster must be silent before a refused kubeconfig is used after all. A restart of an API
-	// server must not send the traffic to another cluster.
+	// goneAfter is how long the previous cluster must be unreachable before a rejected kubeconfig is used after all. It is long enough
+	// that a restart of the API server does not move the traffic to another cluster.
 	goneAfter = 2 * time.Minute
 )
 
@@ -28,11 +31,11 @@ type Reading struct {
 	// address or a restored etcd. It is "" if the roles do not allow reading that Service.
 	Cluster    string
 	Kubeconfig string
-	// Began is when the listing began, and InUse when snapshots began to contain its result.
+	// Began is when the connection started listing objects. InUse is when snapshots started to come from it.
 	Began, InUse time.Time
 }
 
-// Reading returns the zero value until the cluster has been read completely.
+// Reading describes the current connection. It returns the zero value until the cluster has been read completely.
 func (s *Source) Reading() Reading {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,8 +46,8 @@ func (s *Source) Reading() Reading {
 	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.swapped}
 }
 
-// Reconnect reads everything again over a new connection, because the watches may have stalled. Unlike Relist it counts as a fault of
-// the connection, so the loss guard doubts a list that is suddenly empty. It does not interrupt a listing that has just begun.
+// Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing
+// that has just begun. Unlike Relist, it counts as a connection fault, so objects that suddenly vanish are not trusted to be deleted.
 func (s *Source) Reconnect() {
 	if all := s.sessions(); len(all) == 1 && s.current.Load() != nil || len(all) == 2 && time.Since(all[1].began) > slowSync {
 		all[0].ask(reconnect)
@@ -67,8 +70,8 @@ func (s *Source) isConfirmed(file loaded) bool {
 	return confirmed != nil && *confirmed == file.identity
 }
 
-// refuseOtherCluster drops a complete candidate if a replaced kubeconfig has led it to another cluster, while the previous cluster
-// still responds. It reports whether it did.
+// refuseOtherCluster discards a synced candidate session if a replaced kubeconfig has connected it to another cluster while the
+// previous cluster is still healthy. It reports whether it discarded the candidate.
 func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	all := s.sessions()
 	if len(all) < 2 {
@@ -80,7 +83,7 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 		return false
 	}
 	if current.readIdentity(ctx) && !fresh.readsOtherClusterThan(current) {
-		return false // the Service was created again since the last read
+		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
 	s.otherCluster = fresh.kubeconfig.identity
 	s.mu.Lock()
@@ -91,7 +94,8 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	return true
 }
 
-// usable returns the kubeconfig to connect with. That is the previous one while the file names another cluster, and why says so.
+// chooseKubeconfig returns the kubeconfig to connect with. While file is rejected for naming another cluster, it returns the previous
+// kubeconfig and a warning.
 func (s *Source) usable(file loaded) (use loaded, why string) {
 	current := s.current.Load()
 	if current == nil || file.identity != s.otherCluster || s.isConfirmed(file) {
@@ -115,7 +119,8 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// followIdentity reads the identity until ctx ends. It calls settled when the session need not wait for it any more.
+// followIdentity polls the cluster's identity until ctx ends. It calls settled after a definite response, or after identityAttempts
+// failures.
 func (s *session) followIdentity(ctx context.Context, settled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry
@@ -131,7 +136,8 @@ func (s *session) followIdentity(ctx context.Context, settled func()) {
 	}
 }
 
-// readIdentity reports whether the API server has given a definite response. It lists by name, because the roles allow no get.
+// readIdentity fetches the cluster's identity, and reports whether the response was definite. It lists by name, because headgate's
+// RBAC roles do not include "get".
 func (s *session) readIdentity(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// listWatch makes the requests for a kind in one namespace, or in all with "". Built-in kinds travel as protobuf,
-// custom resources as JSON.
+// listWatch returns the list and watch functions for a kind in one namespace, or in all namespaces for "". Built-in kinds are fetched
+// as protobuf, and custom resources as JSON.
 func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWatch, error) {
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
 	narrow := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
@@ -52,7 +52,8 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	return cache.NewFilteredListWatchFromClient(client, kind.Resource, namespace, narrow), nil
 }
 
-// informer brings the objects of a kind into the tables once it runs. listed is done when its first list is there.
+// newInformer creates an informer that stores trimmed copies of a kind's objects in the session's tables. The caller must run it.
+// listed is done when the initial list has been stored.
 func (s *session) informer(
 	kind snapshot.Kind, requests *cache.ListWatch, failed cache.WatchErrorHandlerWithContext,
 ) (informer cache.SharedIndexInformer, listed cache.DoneChecker) {
@@ -64,12 +65,13 @@ func (s *session) informer(
 	changed := s.changed
 	if kind.Name == gatewayClassKind {
 		changed = func() {
+			// A new GatewayClass may require watching the other Gateway API kinds.
 			s.noticeClasses()
 			s.changed()
 		}
 	}
 	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, memo: s.memo, changed: changed})
-	// All three fail only on an informer that was started.
+	// These three calls fail only if the informer has already been started.
 	if err := errors.Join(err, informer.SetTransform(s.memo.transform(kind)), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
 	}

@@ -7,13 +7,13 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// RouteKlog sends client-go's process-wide klog to log. Its errors become warnings, because we report those that matter ourselves, and the
-// rest becomes debug output. Call it before any client is made.
+// RouteKlog sends the output of klog, client-go's process-wide logger, to log. Errors become warnings, because headgate reports the
+// important failures itself. Everything else becomes debug output. Call it before creating any client.
 func RouteKlog(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(quieter{log.With("component", "client-go").Handler()}))
 }
 
-// quieter lowers the level of what client-go says: "Info" there is what we call debug.
+// demotingHandler is a slog.Handler that lowers the level of client-go's log records.
 type quieter struct{ slog.Handler }
 
 func lowered(level slog.Level) slog.Level {
@@ -23,7 +23,7 @@ func lowered(level slog.Level) slog.Level {
 	return min(level, slog.LevelDebug)
 }
 
-// Enabled implements slog.Handler. Verbosity above klog's 0 is below slog's Info, and left out.
+// Enabled implements slog.Handler. It drops klog's verbose messages (V(1) and higher), which arrive with levels below Info.
 func (q quieter) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo && q.Handler.Enabled(ctx, lowered(level))
 }

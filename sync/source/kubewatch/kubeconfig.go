@@ -19,30 +19,32 @@ import (
 )
 
 const (
+	// rescanInterval is how often the kubeconfig is checked even without a file event.
 	rescanInterval = 30 * time.Second
-	// quiet is how long the files must rest before they are read: they may be written in several steps.
+	// debounceDelay is how long the files must be unchanged before they are read, because they may be written in several steps.
 	quiet = 100 * time.Millisecond
-	// settleTimeout bounds the wait for rest.
+	// settleTimeout limits that wait if the files keep changing.
 	settleTimeout = time.Second
 )
 
-// fingerprint distinguishes one set of credentials from another; zero: none yet.
+// fingerprint is a hash that shows whether credentials have changed. The zero value means that there are none.
 type fingerprint [sha256.Size]byte
 
-// loaded is what a kubeconfig says.
+// loadedKubeconfig is a parsed kubeconfig, together with the files that it references.
 type loaded struct {
 	path     string
 	config   *rest.Config
-	identity fingerprint
-	token    fingerprint // of the tokenFile's content; zero without one
+	identity fingerprint // covers the path, the content, and the certificates and key
+	token    fingerprint // covers the content of the tokenFile; zero if there is none
 	files    []string    // the kubeconfig and the files it names
-	// writtenCA is the CA in the file. config may trust more; see withAuthorities.
+	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withAuthorities.
 	writtenCA []byte
 }
 
-// loadKubeconfig reads the current context. Certificate files are read along with it: then they are replaced together, and
-// client-go starts no watcher of its own for them. A tokenFile is left to client-go, which reads it each minute: a token
-// that is renewed each hour is no reason to connect again, unless the one before was refused.
+// loadKubeconfig loads the kubeconfig's current context. It also reads the certificate files, so that they all change together and
+// client-go does not start its own file watcher.
+// A tokenFile is left to client-go, which rereads it every minute. A renewed token therefore needs no new connection, unless the API
+// server has rejected the previous token.
 func loadKubeconfig(config Config) (loaded, error) {
 	result := loaded{path: config.Kubeconfig, files: []string{config.Kubeconfig}}
 	raw, err := os.ReadFile(config.Kubeconfig)
@@ -60,7 +62,8 @@ func loadKubeconfig(config Config) (loaded, error) {
 		return result, fmt.Errorf("the kubeconfig %s has no current-context: write the name of one of its contexts", config.Kubeconfig)
 	}
 	cluster, err := clientcmd.NewDefaultClientConfig(*parsed, &clientcmd.ConfigOverrides{}).ClientConfig()
-	if err != nil && strings.Contains(err.Error(), "proxy-url") { // the message quotes the URL with its password
+	// Replace the message, because it quotes the URL including any password.
+	if err != nil && strings.Contains(err.Error(), "proxy-url") {
 		err = errors.New("proxy-url is invalid: write a URL that begins with http://, https:// or socks5://")
 	}
 	if err != nil {
@@ -81,7 +84,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 		return result, fmt.Errorf("the kubeconfig %s cannot be used: %w", config.Kubeconfig, err)
 	}
 	if cluster.BearerTokenFile != "" {
-		// One that cannot be read is refused later, and reported then.
+		// Ignore a read error here. It makes requests fail later, and is reported then.
 		if token, err := os.ReadFile(cluster.BearerTokenFile); err == nil {
 			if text, _ := textfile.Decode(token); !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(token)) {
 				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one", cluster.BearerTokenFile)
@@ -98,7 +101,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 	cluster.UserAgent = "headgate/" + config.Version
 	cluster.ContentType = runtime.ContentTypeProtobuf
 	cluster.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
-	// The status writer has a limit of its own; informers need none.
+	// Use a generous client-side rate limit: the status writer has its own, and informers need none.
 	cluster.QPS = 100
 	cluster.Burst = 200
 	result.config = cluster
@@ -106,7 +109,8 @@ func loadKubeconfig(config Config) (loaded, error) {
 	return result, nil
 }
 
-// ReadKubeconfig reads a file and makes its paths absolute. Unlike those of clientcmd, its errors quote nothing of the file.
+// ReadKubeconfig parses a kubeconfig and makes its paths absolute. Unlike clientcmd, it never quotes the file in errors, which could
+// leak credentials.
 func ReadKubeconfig(path string) (*api.Config, error) {
 	raw, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	if err != nil {
@@ -143,7 +147,8 @@ func parseKubeconfig(path string, raw []byte) (*api.Config, error) {
 	return parsed, clientcmd.ResolveLocalPaths(parsed)
 }
 
-// cleanPEM leaves what holds no block as it is: empty data would mean the CAs of the host, or no client certificate.
+// cleanPEM normalizes the CA, certificate and key. Data without any PEM block is left unchanged, because empty data would silently
+// mean "trust the system CAs" or "send no client certificate".
 func cleanPEM(c *rest.TLSClientConfig) error {
 	keys := []string{"certificate-authority", "client-certificate", "client-key"}
 	for i, data := range []*[]byte{&c.CAData, &c.CertData, &c.KeyData} {

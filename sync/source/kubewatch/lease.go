@@ -11,16 +11,18 @@ import (
 )
 
 const (
-	// leasePeriod is the time between two readings of the Lease. They are only a safeguard, because running hosts see the changes themselves.
+	// leasePeriod is how often the Lease is read. It can be long, because a running host sees the recorded changes through its own watches.
 	leasePeriod = 30 * time.Second
-	// leaseRetry follows a reading that failed, or that found a previous release as the writer, which lasts only until a host of this release
-	// writes. leaseTimeout bounds a reading, because a session waits for the first one.
-	leaseRetry   = time.Second
+	// leaseRetry is the shorter delay after a failed read, or while an older headgate release holds the Lease. That state ends as soon as
+	// an upgraded host writes the Lease.
+	leaseRetry = time.Second
+	// leaseTimeout limits each read, because startup waits for the first one.
 	leaseTimeout = 5 * time.Second
 )
 
-// followLease polls the notes that the edge hosts keep on the Lease, until ctx ends. It calls looked after the first reading. It does not
-// watch, because a role may allow only get.
+// followLease polls the leader-election Lease until ctx ends. The headgate hosts share two records in its annotations: which Ingresses
+// without a class they serve, and which object last had each released IP address.
+// It calls onFirstRead after the first attempt. It polls rather than watches, because the RBAC role may allow only "get".
 func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked func()) {
 	if lease == (snapshot.Key{}) {
 		looked()
@@ -45,7 +47,7 @@ func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked fu
 	}
 }
 
-// readLease is false when it is worth another try soon.
+// readLease fetches the Lease and stores its records. It returns false if the read should be repeated soon.
 func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
@@ -54,10 +56,10 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	case err == nil:
 		noted := snapshot.FromLease(object, time.Now())
 		s.note(noted, object.Annotations[snapshot.FreedAddressesAnnotation])
-		return !noted.All
+		return !noted.All // All means that an older release, which writes no record, holds the Lease.
 	case apierrors.IsNotFound(err):
 		s.note(nil, "")
-	case apierrors.IsForbidden(err): // the status writer says what is missing in the role
+	case apierrors.IsForbidden(err): // The status writer already reports the missing permission.
 	default:
 		s.log.Debug("the Lease of the edge hosts is not read", "lease", lease.String(), "err", err)
 		return false

@@ -14,13 +14,14 @@ import (
 
 const lookupTimeout = time.Second
 
-// Lookup reads a ConfigMap or a Secret of type Opaque once, as Want would have it watched. The result is nil if there is none or it cannot
-// be read. It lists by name, because the roles allow no get.
+// Lookup fetches a ConfigMap or an Opaque Secret once, without starting a watch, and trims it to the data that headgate uses. It
+// returns nil if the object does not exist or cannot be read. It lists by name, because headgate's RBAC roles do not include "get".
 func (s *Source) Lookup(ctx context.Context, kind string, key snapshot.Key) snapshot.Object {
 	client := s.Client()
 	if client == nil {
 		return nil
 	}
+	// optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), lookupTimeout)
 	defer cancel()
 	selector := fields.Set{"metadata.name": key.Name}

@@ -20,21 +20,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxNamed bounds the Secrets that are read one by one: each is a watch of its own, which anybody who may write an Ingress can
-// ask for. Where more are named, namespaces get fair shares.
+// maxNamed limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a watch.
+// If more Secrets are referenced, each namespace gets a fair share of the limit.
 const maxNamed = 600
 
-// namedTimeout is how long a session that is otherwise complete waits for them.
+// namedTimeout is how long a new connection waits for these Secrets after everything else has been listed.
 const namedTimeout = 5 * time.Second
 
-// keeps selects what is kept of a Secret that is read by name: certificates, and what filters read.
+// isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
+// reads.
 func keeps(key string, value []byte) bool {
 	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key) || all.ReadsKey(key, value)
 }
 
-// Want sets the Secrets to read besides those of type kubernetes.io/tls, such as generic ones for proxy-ssl-secret. Those of type Opaque are
-// watched one by one, up to maxNamed, of which each namespace gets a fair share in the order of the list. It reports whether each has been read or
-// found missing; Changed signals when that becomes true.
+// Want sets the referenced Secrets that must be read even if their type is not kubernetes.io/tls, such as an Opaque Secret in the
+// annotation proxy-ssl-secret. Up to maxNamed of them are watched individually; within a namespace, earlier entries come first.
+// It reports whether all have been read or found missing. If not, Changed signals when they have.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wanted = slices.Clone(secrets)
@@ -42,7 +43,7 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	current := s.current.Load()
 	known := false
 	for _, one := range s.sessions() {
-		// A candidate session reads them before it takes over.
+		// Also tell a session that is still starting, so that it has the Secrets when it replaces the current session.
 		if done := one.named.want(secrets); one == current {
 			known = done
 		}
@@ -50,7 +51,8 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	return known
 }
 
-// named are the Secrets of one session that are read by their names.
+// namedSecrets manages the individual Secret watches of a session (a Kubernetes client with its informers). It stores the Secrets in
+// the session's tables, from which snapshots of the cluster are made.
 type named struct {
 	client  kubernetes.Interface
 	log     *slog.Logger
@@ -62,29 +64,30 @@ type named struct {
 
 	namespaces []string // Config.Namespaces
 
-	mu      sync.Mutex      // guards what follows
-	run     context.Context //nolint:containedctx // that of the session, from the end of its lists to its own; nil before and after
+	mu sync.Mutex // guards the fields below
+	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
+	run     context.Context //nolint:containedctx // watches that start later need the session's context
 	wanted  []snapshot.Key
-	grants  *secretGrants // nil if no namespace needs a grant
+	grants  *secretGrants // tracks per-namespace RBAC permissions; nil if all Secrets are readable
 	watches map[snapshot.Key]*namedWatch
 	running sync.WaitGroup
-	leftOut []snapshot.Key // those that are too many, by key
+	leftOut []snapshot.Key // wanted, but not watched because of maxNamed
 }
 
-// namedWatch is one informer.
+// namedWatch is the informer for one Secret.
 type namedWatch struct {
 	informer cache.SharedIndexInformer
 	read     cache.DoneChecker
 	cancel   context.CancelFunc
 }
 
-// begin is called once the lists are complete, because listed Secrets need no watch. It returns when all wanted ones are read, or after
-// namedTimeout.
+// start starts the watches, and waits up to namedTimeout for their first results. Call it after the TLS Secrets have been listed,
+// because those need no individual watch.
 func (n *named) begin(ctx context.Context, grants *secretGrants) {
 	n.mu.Lock()
 	n.grants = grants
 	n.run = ctx
-	n.follow() //nolint:contextcheck // it takes n.run, as later calls do
+	n.follow() //nolint:contextcheck // the method uses the stored context
 	reads := make([]cache.DoneChecker, 0, len(n.watches))
 	for _, w := range n.watches {
 		reads = append(reads, w.read)
@@ -104,7 +107,7 @@ func (n *named) begin(ctx context.Context, grants *secretGrants) {
 	}
 }
 
-// stop waits for the watches; the context of begin has ended.
+// stop waits for the watches to end. The context that was passed to start must already be canceled.
 func (n *named) stop() {
 	n.mu.Lock()
 	n.run = nil
@@ -112,7 +115,7 @@ func (n *named) stop() {
 	n.running.Wait()
 }
 
-// want sets the Secrets that are read by name, except those in a listed namespace. It reports whether all have been looked up.
+// want sets the wanted Secrets, and reports whether all have been looked up.
 func (n *named) want(secrets []snapshot.Key) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -126,14 +129,14 @@ func (n *named) wantedNow() []snapshot.Key {
 	return n.wanted
 }
 
-// refresh is called when a namespace has gained or lost its grant.
+// refresh updates the watches after the permission to read a namespace's Secrets has been granted or revoked.
 func (n *named) refresh() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.follow()
 }
 
-// follow begins and ends watches as wanted has it. n.mu is held.
+// syncWatches starts and stops watches to match n.wanted, and reports whether all have synced. The caller holds n.mu.
 func (n *named) follow() bool {
 	if n.run == nil {
 		return false
@@ -159,7 +162,7 @@ func (n *named) follow() bool {
 	return known
 }
 
-// toWatch leaves out listed Secrets, and those beyond the limit.
+// toWatch selects the Secrets to watch individually. It skips Secrets that the list of TLS Secrets already covers.
 func (n *named) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
 	listed := func(key snapshot.Key) bool { return n.tables.has(identity{secretKind, key}) }
 	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
@@ -185,7 +188,7 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left 
 	return watched, left
 }
 
-// markLeftOut marks each Secret as left out, and logs once that some are.
+// setOverLimit stores a fault for each Secret that exceeds the limit. It logs a warning when the limit is first exceeded.
 func (n *named) markLeftOut(left []snapshot.Key) {
 	if slices.Equal(left, n.leftOut) {
 		return
@@ -205,10 +208,11 @@ func (n *named) markLeftOut(left []snapshot.Key) {
 	n.changed()
 }
 
-// watch runs an informer on one Secret of type Opaque, until it is wanted no more or the session ends. n.mu is held.
+// startWatch runs an informer on one Opaque Secret, until the Secret is no longer wanted or the session ends. The caller holds n.mu.
 func (n *named) watch(key snapshot.Key) *namedWatch {
 	ofType := fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque))
-	if key.Namespace == n.metalLB { // a selector cannot name two types, and passwords of BGPPeers have kubernetes.io/basic-auth
+	// MetalLB's BGP passwords have the type kubernetes.io/basic-auth. A field selector cannot allow two types, so exclude others instead.
+	if key.Namespace == n.metalLB {
 		ofType = fields.AndSelectors(fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeServiceAccountToken)),
 			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
 	}
@@ -226,20 +230,21 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 	ctx, cancel := context.WithCancel(n.run)
 	w.cancel = cancel
 	if len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace) {
-		ctx = context.WithValue(ctx, refusalExpected{}, true) // the next review notices that the grant is gone
+		// A 403 is not a connection fault. The periodic permission check handles a revoked permission.
+		ctx = context.WithValue(ctx, refusalExpected{}, true)
 	}
 	n.running.Go(func() { w.informer.RunWithContext(ctx) })
 	n.running.Go(func() {
 		select {
 		case <-ctx.Done():
 		case <-w.read.Done():
-			n.changed() // it may be that there is none
+			n.changed() // A missing Secret causes no event, so signal here.
 		}
 	})
 	return w
 }
 
-// namedHandler applies the events of one Secret while it is wanted. A stopped informer may still deliver some.
+// namedHandler applies the events of one Secret only while its watch is current, because a stopped informer may still deliver events.
 type namedHandler struct {
 	handler
 	named *named
@@ -249,7 +254,7 @@ type namedHandler struct {
 func (h *namedHandler) wanted(in any) bool {
 	o, ok := in.(*held)
 	if !ok {
-		return true // only the key of what is gone, which is removed either way
+		return true // This is a deletion of which only the key is known. Always apply it.
 	}
 	return h.named.watches[o.id.key] == h.watch
 }

@@ -16,23 +16,23 @@ import (
 )
 
 const (
+	// defaultRecheck is how often a kind that cannot be read is tried again.
 	defaultRecheck = 15 * time.Second
-	// optionalTimeout is how long a session that is otherwise complete waits for an optional kind that is neither
-	// listed nor refused.
+	// optionalTimeout is how long a new session (a Kubernetes client with its informers) waits for a result on its optional kinds.
 	optionalTimeout = 15 * time.Second
 )
 
-// optionalRequest marks the context of requests for optional kinds. Their answers say nothing about the health of the
-// connection, and do not make the loss guard suspicious.
+// optionalRequest is a context key for requests whose failure does not count as a fault of the connection.
 type optionalRequest struct{}
 
-// optional follows one kind that the roles may forbid, or that may not be installed. Both can change at any time.
+// optionalKind watches a kind that RBAC may forbid, or whose CRD may not be installed. Both can change at any time. The objects, or
+// the reason why they cannot be read, are stored in the session's tables.
 type optional struct {
 	session    *session
 	kind       snapshot.Kind
 	namespaces []string
 	recheck    time.Duration
-	settled    chan struct{} // closed when the kind was first listed or refused
+	settled    chan struct{} // closed when the first attempt has succeeded or failed
 	settle     func()
 }
 
@@ -49,7 +49,7 @@ func notListedYet(kind snapshot.Kind) snapshot.Unread {
 	return snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"}
 }
 
-// onDemand is a group of optional kinds that are not read before something needs them. From then on the session keeps reading them.
+// onDemand is a group of optional kinds that are watched only after demand is called. The watches then last as long as the session.
 type onDemand struct {
 	kinds    []*optional
 	demanded chan struct{}
@@ -84,7 +84,7 @@ func (d *onDemand) isDemanded() bool {
 	}
 }
 
-// awaitOptionals gives the optional kinds time to be part of the first snapshot.
+// awaitOptionals waits up to optionalTimeout for the optional kinds, so that the first snapshot can include them.
 func (s *session) awaitOptionals(ctx context.Context, optionals []*optional) {
 	limit, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
@@ -95,7 +95,7 @@ func (s *session) awaitOptionals(ctx context.Context, optionals []*optional) {
 	}
 }
 
-// await reports whether done is closed by the time ctx ends.
+// await blocks until done is closed or ctx ends, and reports whether done is closed.
 func await(ctx context.Context, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -109,6 +109,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 	}
 }
 
+// run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
 func (o *optional) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
 	overdue := time.AfterFunc(optionalTimeout, func() {
@@ -131,7 +132,7 @@ func (o *optional) run(ctx context.Context) {
 	}
 }
 
-// attempt reads the kind for as long as it can, and returns why it cannot.
+// watchUntilFailure watches the kind for as long as possible, and returns the reason why it had to stop.
 func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message string) {
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
@@ -150,7 +151,8 @@ func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message s
 	return snapshot.NotInstalled, absent
 }
 
-// servedVersion believes only a ready API server that a kind that routes depend on is absent: one that is starting does not know its CRDs yet.
+// servedVersion returns the API version to watch, or "" if the kind is not installed. An API server that is starting does not know its
+// CRDs yet. So if routes depend on the kind, its absence counts only when a ready server confirms it.
 func (o *optional) servedVersion(ctx context.Context) string {
 	client := o.session.client
 	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, o.recheck/2) {
@@ -171,6 +173,7 @@ func decidesRoutes(kind snapshot.Kind) bool {
 	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
 
+// reportUnreadable records why the kind cannot be read, and logs the reason if it is new.
 func (o *optional) report(cause snapshot.Cause, message string) {
 	defer o.settle()
 	if !o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message}) {
@@ -192,7 +195,8 @@ func (o *optional) report(cause snapshot.Cause, message string) {
 	o.session.changed()
 }
 
-// follow runs informers until the API server answers 403 or 404, and returns that error. They retry after any other.
+// runInformers runs an informer for each namespace until the API server responds with 403 or 404, and returns that error. It also
+// gives up on a 500 for a kind that routes depend on and that is still unread. The informers retry after all other errors.
 func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
 	var all []*cache.ListWatch
 	for _, namespace := range o.namespaces {
@@ -209,7 +213,7 @@ func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			cancel(err)
 		} else if decidesRoutes(kind) && apierrors.IsInternalError(err) && o.session.tables.cause(kind.Name) != "" {
-			cancel(err) // such as a broken conversion webhook, which should be reported
+			cancel(err) // The cause, such as a broken conversion webhook, should be reported to the user.
 		}
 	}
 	var (
@@ -218,7 +222,7 @@ func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
 		steps   []<-chan struct{}
 	)
 	for _, requests := range all {
-		// A role that allows list but not watch must not look readable for a moment at each attempt.
+		// Wait for the watch as well as the list. Otherwise a role that allows only "list" would make the kind look readable for a moment.
 		requests, watching := onFirstWatch(requests)
 		informer, listed := o.session.informer(kind, requests, failed)
 		stores, steps = append(stores, informer.GetStore()), append(steps, watching, listed.Done())
@@ -231,6 +235,7 @@ func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
 	return context.Cause(ctx)
 }
 
+// markListed marks the kind as readable, and drops stored objects that the informers no longer have.
 func (o *optional) listed(stores []cache.Store) {
 	o.session.tables.markRead(o.kind.Name, func(key snapshot.Key) bool {
 		return slices.ContainsFunc(stores, func(store cache.Store) bool {
@@ -245,7 +250,7 @@ func (o *optional) listed(stores []cache.Store) {
 	o.settle()
 }
 
-// onFirstWatch returns the same requests, and a channel that is closed once a watch was accepted.
+// onFirstWatch wraps a ListWatch, and returns a channel that is closed when the API server first accepts a watch.
 func onFirstWatch(requests *cache.ListWatch) (*cache.ListWatch, <-chan struct{}) {
 	watching := make(chan struct{})
 	accepted := sync.OnceFunc(func() { close(watching) })

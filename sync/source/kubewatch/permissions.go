@@ -15,12 +15,12 @@ import (
 )
 
 // The API server authorizes a watch only when it begins. After a role binding is deleted, everything therefore seems to work for up to
-// ten minutes. To notice that earlier, each session reviews its permissions regularly.
+// ten minutes. To notice that earlier, each session (a Kubernetes client with its informers) reviews its permissions regularly.
 
 const (
 	// rechecksPerReview makes the time between two reviews a multiple of Config.Recheck: one minute by default.
 	rechecksPerReview = 4
-	// permissionsPerReview is how many permissions fit into that time. A host with more, because it lists many namespaces, waits longer.
+	// permissionsPerReview limits the load on the API server: each additional 300 permissions lengthen the pause by one such period.
 	permissionsPerReview = 300
 	reviewTimeout        = 10 * time.Second
 )
@@ -62,7 +62,7 @@ func watchPermission(kind snapshot.Kind, scope snapshot.Key) Permission {
 	return Permission{Verb: "watch", Group: kind.Group, Resource: kind.Resource, Namespace: scope.Namespace, Name: scope.Name}
 }
 
-// reviewPermissions runs until ctx ends. It begins when the session has read everything.
+// reviewPermissions checks the permissions periodically until ctx ends. It is started after the initial lists are complete.
 func (s *session) reviewPermissions(ctx context.Context) {
 	for {
 		pause := s.recheck * time.Duration(rechecksPerReview*(1+len(s.permissionsInUse())/permissionsPerReview))
@@ -74,7 +74,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 		if missing, err := s.denied(ctx, s.permissionsInUse()); err == nil {
 			s.health.setMissing(missing)
 		}
-		// A new session takes over only when it has read the granted namespaces, so their certificates are never missing.
+		// Reconnecting is safe: the new session takes over only after it has read the Secrets that it may read, so no certificate goes missing.
 		if s.secretListsChanged(ctx) && s.readsRequiredKinds(ctx) {
 			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
 			s.ask(reconnect)
@@ -82,7 +82,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 	}
 }
 
-// permissionsInUse leaves out Secrets, and the optional kinds that the session does not read.
+// permissionsInUse returns the permissions that the session relies on. It excludes Secrets, and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
 	permissions := slices.Concat(s.requiredWatches(), s.writes)
 	optionals := s.optionals
@@ -111,7 +111,7 @@ func (s *session) requiredWatches() (permissions []Permission) {
 	return permissions
 }
 
-// denied describes those of the permissions that the credentials lack.
+// missingPermissions returns a description of each permission that the API server denies.
 func (s *session) denied(ctx context.Context, permissions []Permission) (missing []string, err error) {
 	for _, p := range permissions {
 		allowed, err := p.Allowed(ctx, s.reviews)
@@ -125,8 +125,9 @@ func (s *session) denied(ctx context.Context, permissions []Permission) (missing
 	return missing, nil
 }
 
-// readsRequiredKinds distinguishes a deliberate limit on Secrets from an accident. If all role bindings were deleted, or if the API server
-// is starting and has not loaded them yet, the host must keep its certificates together with its routes.
+// canReadRequiredKinds reports whether the API server is ready and allows watching all required kinds other than Secrets. Only then is
+// a denial for Secrets deliberate. Otherwise all role bindings may have been deleted, or not loaded yet, and the host must keep its
+// certificates along with its routes.
 func (s *session) readsRequiredKinds(ctx context.Context) bool {
 	missing, err := s.denied(ctx, s.requiredWatches())
 	return err == nil && len(missing) == 0 && poll(ctx, s.client.Discovery().RESTClient()) == nil

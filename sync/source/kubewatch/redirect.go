@@ -6,7 +6,7 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// plannedTakeover is how long a cluster that UseKubeconfig has named may take to be read before Health reports the delay.
+// switchGracePeriod is how long reading the new cluster may take after UseKubeconfig, before Health reports the delay.
 const plannedTakeover = 2 * time.Minute
 
 // UseKubeconfig makes the source read the cluster of another kubeconfig, whose path must be absolute. Snapshots come from the previous
@@ -31,7 +31,8 @@ func (s *Source) Kubeconfig() (path, server string) {
 	return s.path, ""
 }
 
-// followPath applies UseKubeconfig on Run's goroutine. It stops the candidate of the previous path, which must not take over any more.
+// applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session (a
+// connection that is still listing objects) for the old path, so that this session cannot become the current one.
 func (s *Source) followPath() (changed bool) {
 	s.mu.Lock()
 	if s.config.Kubeconfig == s.path {
@@ -49,13 +50,14 @@ func (s *Source) followPath() (changed bool) {
 	return true
 }
 
-// takesOverAsPlanned reports whether a candidate was started by UseKubeconfig, and has met no fault. Health stays good during that time,
-// because an unhealthy source would lower the host's grade and move its VIPs.
+// isPlannedSwitch reports whether this candidate session was started by UseKubeconfig, has had no errors, and is within the grace
+// period. The source counts as healthy meanwhile, because an unhealthy source would make this host hand its virtual IPs to another
+// host.
 func (s *session) takesOverAsPlanned(current *session) bool {
 	h := s.health.condition()
 	return s.kubeconfig.path != current.kubeconfig.path && h.LastError == "" && len(h.Forbidden) == 0 && time.Since(s.began) < plannedTakeover
 }
 
-// VetWith sets a check for every version of the kubeconfig, which gets the file's absolute path and its server URL. A refused file counts
-// as unusable, so the previous connection stays. Call VetWith before Run.
+// SetKubeconfigValidator sets a function that checks each new version of the kubeconfig, given its absolute path and server URL. If
+// the function returns an error, the previous connection stays in use. Call this before Run.
 func (s *Source) VetWith(vet func(path, server string) error) { s.vet = vet }

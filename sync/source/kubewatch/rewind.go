@@ -10,13 +10,13 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// probeLimit tells a probe from an informer's list.
+// probeLimit is the page size of list requests that only fetch the resourceVersion. It also distinguishes them from an informer's lists.
 const probeLimit = 1
 
-// version makes a function that asks for the resourceVersion that the API server is at (KEP-5504: they can be compared).
+// newVersionProbe returns a function that fetches the API server's current resourceVersion. KEP-5504 allows comparing these versions.
 func version(requests *cache.ListWatch) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
-		// Without a resourceVersion the answer is the newest state, not that of a cache.
+		// A list without a resourceVersion returns the latest state rather than a cached one.
 		all, err := requests.ListWithContext(ctx, metav1.ListOptions{Limit: probeLimit})
 		if err != nil {
 			return "", err
@@ -25,21 +25,23 @@ func version(requests *cache.ListWatch) func(context.Context) (string, error) {
 	}
 }
 
-// renewal says why a session has to give way to a new one.
+// renewalReason says why a session (a Kubernetes client with its informers) must be replaced by a new one.
 type renewal int
 
 const (
-	// reconnect: failing informers retry only after up to 30 s, and a silent watch times out even later. A new session is faster.
+	// reconnect follows an outage. Failed informers wait up to 30 s before they retry, and a stalled watch takes even longer to time out,
+	// so a new session recovers faster.
 	reconnect renewal = iota
-	// rewind: the API server's resource versions have gone back, too.
+	// rewind means that the API server's resource versions have gone backwards, as after restoring etcd from a backup.
 	rewind
-	// relist: the loss guard wants a confirmation.
+	// relist requests a fresh list without a connection fault, for example to confirm that many objects were really deleted.
 	relist
 )
 
-// detectRewind checks for a restored etcd when the API server answers again after a break. outage says that the break was long enough to be
-// reported. After a restore, watches resume without an error, but send no event until the resourceVersion has passed the old one (seen with
-// 1.36). It returns false if the check must be repeated.
+// detectRewind checks whether etcd was restored, when the API server responds again after a failure. After a restore, watches resume
+// without an error, but send no events until the resourceVersion has passed its old value (seen with Kubernetes 1.36).
+// It requests a new session after a restore, and also if the failure was long enough to count as an outage. It returns false if the
+// check failed and must be repeated.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
 	for _, l := range s.lists {
 		seen := l.version()
@@ -48,7 +50,7 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 		}
 		now, err := l.ask(ctx)
 		if apierrors.IsForbidden(err) {
-			continue // the informer does without lists, too
+			continue // The informer may work with the permission to watch alone.
 		}
 		if err != nil {
 			return false
@@ -65,6 +67,7 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 	return true
 }
 
+// requestRenewal asks for a new session, unless a request is already pending.
 func (s *session) ask(why renewal) {
 	select {
 	case s.renew <- why:

@@ -24,24 +24,26 @@ const (
 	grantListTimeout = time.Minute
 )
 
-// secretGrants reads TLS Secrets namespace by namespace, for a session that may not list them all. The hosts have no list of the granted
-// namespaces. They ask the API server about each namespace in which an object references a Secret, and repeat that while it says no.
+// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) that may not list them
+// all. A grant is an RBAC permission to read the Secrets of a scope. headgate has no list of its grants. It asks the API server about
+// each namespace in which an object references a Secret, and asks again periodically while access is denied.
 //
-// A scope is either a namespace, written as a key without a name, or one of Config.Secrets, which a role can grant by name.
+// A scope is either a namespace, written as a key without a name, or a single Secret from Config.Secrets, which a role can grant by name.
 type secretGrants struct {
 	session *session
 	account snapshot.Key
-	// unlisted has the namespaces whose list the session has given up. "" stands for all namespaces.
+	// unlisted holds the namespaces in which the session's regular list of Secrets was denied. "" stands for all namespaces.
 	unlisted map[string]bool
 	wake     chan struct{} // capacity 1: a new namespace is wanted
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	wanted    map[snapshot.Key]bool
 	forbidden map[snapshot.Key]bool
 	watched   map[snapshot.Key]func() // the function stops the informer, and waits for it
 }
 
-// beginGrants returns once the granted namespaces are read, or ctx has ended. The result is nil if no list of Secrets was given up.
+// startGrants starts tracking the grants, and returns when the granted namespaces have been read or ctx has ended. It returns nil if
+// no list of Secrets was denied.
 func (s *session) beginGrants(ctx context.Context) *secretGrants {
 	g := &secretGrants{
 		session: s, account: AccountOf(s.cluster), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
@@ -69,8 +71,8 @@ func (s *session) beginGrants(ctx context.Context) *secretGrants {
 	return g
 }
 
-// likelySecretNamespaces returns the namespaces that can hold certificates in use. They are read before the first build has asked for
-// them. Otherwise a restarted daemon would begin with a snapshot in which all certificates seem to be deleted.
+// likelySecretNamespaces returns the namespaces that may hold certificates in use. They are read up front, before any Secret has been
+// requested. Otherwise a restarted daemon would begin with a snapshot in which all certificates seem to be deleted.
 func likelySecretNamespaces(s *snapshot.Snapshot) (scopes []snapshot.Key) {
 	for _, name := range []string{"Ingress", "Gateway", "ListenerSet", "ReferenceGrant"} {
 		kind, _ := snapshot.KindNamed(name)
@@ -87,8 +89,8 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 	return g.unlisted[metav1.NamespaceAll] || g.unlisted[namespace]
 }
 
-// want sets the Secrets that objects reference. It returns those that may be read, and whether that is known for all of them.
-// A nil receiver allows everything.
+// want sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided for all
+// of them. A nil receiver allows everything.
 func (g *secretGrants) want(secrets []snapshot.Key) (readable []snapshot.Key, known bool) {
 	if g == nil {
 		return secrets, true
@@ -104,7 +106,8 @@ func (g *secretGrants) want(secrets []snapshot.Key) (readable []snapshot.Key, kn
 		scope := namespaceScope(key)
 		if !g.needsGrant(key.Namespace) {
 			readable = append(readable, key)
-		} else if len(validation.IsDNS1123Label(key.Namespace)) == 0 { // it becomes part of a command that an administrator copies
+			// Accept only valid names, because the namespace later appears in a shell command that an administrator copies.
+		} else if len(validation.IsDNS1123Label(key.Namespace)) == 0 {
 			g.wanted[scope] = true
 			if g.watched[scope] != nil {
 				readable = append(readable, key)
@@ -156,6 +159,7 @@ func (g *secretGrants) run(ctx context.Context) {
 
 // check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
 func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
+	// A denial is deliberate only if the other permissions still work. Otherwise RBAC as a whole may be broken or not loaded yet.
 	deliberate := sync.OnceValue(func() bool { return g.session.readsRequiredKinds(ctx) })
 	changed := make([]bool, len(scopes))
 	var checks errgroup.Group
@@ -183,7 +187,7 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	}
 }
 
-// allow starts the watch of a scope unless it runs, and waits for its first list.
+// allow starts watching a scope, unless it is already watched, and waits for the initial list.
 func (g *secretGrants) allow(ctx context.Context, scope snapshot.Key) (changed bool, err error) {
 	g.mu.Lock()
 	running := g.watched[scope] != nil
@@ -232,7 +236,8 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 	return stop, nil
 }
 
-// forbid records a refusal. If the scope was granted before and the refusal is deliberate, the host forgets its Secrets.
+// forbid records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the scope's
+// Secrets.
 func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	known := g.forbidden[scope]

@@ -11,11 +11,13 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// refusalExpected marks the context of requests for Secrets. A 403 for them is an administrator's choice, not a fault of the connection.
+// refusalExpected is a context key that marks requests for Secrets. An administrator may deny these on purpose, so a 403 does not
+// count as a fault of the connection.
 type refusalExpected struct{}
 
-// secretList is the extra state of a list of Secrets. Unlike the other required lists, it may be forbidden. The session then gives it up,
-// and reads the granted namespaces instead (see secretGrants).
+// secretList is the additional state of an informer that lists Secrets. Unlike the other required kinds, Secrets may be forbidden by
+// RBAC. The informer is then given up, and Secrets are read only in the namespaces that allow it (see secretGrants).
+// Informers of other kinds have a nil *secretList, on which all methods are safe to call.
 type secretList struct {
 	scope   snapshot.Key  // an empty namespace or name means all of them
 	refused chan struct{} // capacity 1: the API server has responded with 403
@@ -32,7 +34,7 @@ func (l *secretList) noteFailure(err error) {
 	}
 }
 
-// refusals returns nil, which blocks, for the list of another kind.
+// refusals returns the channel that signals a 403. For a nil receiver it returns a nil channel, which never fires in a select.
 func (l *secretList) refusals() <-chan struct{} {
 	if l == nil {
 		return nil
@@ -52,7 +54,7 @@ func (l *secretList) isGivenUp() bool {
 	}
 }
 
-// settled reports whether the session need not wait for the list any more.
+// settled reports whether the initial list has completed or has been given up.
 func (l list) settled() bool { return cache.IsDone(l.done) || l.secrets.isGivenUp() }
 
 // runList runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
@@ -69,15 +71,16 @@ func (s *session) runList(ctx context.Context, l list) {
 	l.run(ctx)
 }
 
-// confirmRefusal gives a list up if it is still forbidden. Secrets are the last required kind, so the others have been read by now, which
-// shows that the API server has loaded the roles.
+// confirmRefusal gives up a list if an access review confirms the 403. The result can be trusted: Secrets are awaited last, and the
+// other kinds' successful lists show that the API server has loaded its RBAC roles.
 func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
 	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
 		close(l.givenUp)
 	}
 }
 
-// mayReadSecrets accepts either verb: an informer gets its objects through a watch if the server can stream them, and otherwise by a list.
+// mayReadSecrets reports whether "watch" or "list" is allowed. An informer gets its initial objects through a watch if the server can
+// stream them, and otherwise through a list.
 func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool, error) {
 	return MayAccessSecrets(ctx, s.reviews, scope, "watch", "list")
 }
