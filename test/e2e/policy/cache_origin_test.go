@@ -17,15 +17,23 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// cacheOrigin is a backend whose every answer has another body. The query says what it sends: a header for each h, and the status
-// and size. What a path fails with is set from outside, because that is no part of the URL.
+// cacheOrigin is the backend for tests of the response cache. Every response body has a new serial number, so two equal bodies prove a
+// cache hit. These query parameters control the response:
+//   - h: a header line to send; it may be repeated.
+//   - status, size: the status code, and the number of padding bytes.
+//   - chunked: omit Content-Length.
+//   - endless: repeat the body forever.
+//   - live: send one line, and then keep the response open.
+//
+// Tests inject errors through the field failures instead, because a different URL would have a different cache key.
 type cacheOrigin struct {
 	*httptest.Server
 	serial   atomic.Int64
-	live     atomic.Int64 // the streams that are open
-	failures sync.Map     // by path: a status, or hangUp
+	live     atomic.Int64 // the number of open "live" responses
+	failures sync.Map     // maps a path to an error status, or to hangUp
 }
 
+// hangUp is the failure that closes the connection without a response.
 const hangUp = -1
 
 func newCacheOrigin(t *testing.T) *cacheOrigin {
@@ -38,7 +46,7 @@ func newCacheOrigin(t *testing.T) *cacheOrigin {
 func (o *cacheOrigin) address() string { return o.Listener.Addr().String() }
 
 func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/verify" { // the authentication server, which names nobody
+	if r.URL.Path == "/verify" { // acts as an authentication server that returns no user name
 		if r.Header.Get("X-Badge") == "" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
@@ -59,7 +67,7 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	if query.Has("live") { // one event, and then silence until the client leaves
+	if query.Has("live") {
 		o.live.Add(1)
 		defer o.live.Add(-1)
 		_, _ = io.WriteString(w, "first event\n")
@@ -76,17 +84,17 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Accept-Ranges", "bytes")
 	w.WriteHeader(status)
 	for _, err := io.WriteString(w, body); err == nil && query.Has("endless") && r.Method == http.MethodGet; {
-		time.Sleep(time.Millisecond) // the client keeps all that it gets
+		time.Sleep(time.Millisecond) // limits the rate, because the test client buffers the whole body
 		_, err = io.WriteString(w, body)
 	}
 }
 
-// sending is the target of a path whose answer has these headers.
+// withResponseHeaders returns path with a query that makes cacheOrigin respond with the given headers.
 func sending(path string, headers ...string) string {
 	return path + "?" + url.Values{"h": headers}.Encode()
 }
 
-// cacheClient asks one host.
+// cacheClient sends requests to one base URL, such as http://plain.test, and checks how the cache handles them.
 type cacheClient struct {
 	*site
 	base, method string
@@ -106,7 +114,8 @@ func (c cacheClient) with(method string) cacheClient {
 	return c
 }
 
-// gets checks the X-Cache-Status of an answer, of which results may allow several, and returns its body.
+// expectCacheStatus sends a request and returns the response body. The cache status must be one of the words in allowed, such as "HIT"
+// or "STALE UPDATING".
 func (c cacheClient) gets(results, target string, headers ...string) string {
 	c.t.Helper()
 	got := c.ask(target, headers...)
@@ -116,7 +125,7 @@ func (c cacheClient) gets(results, target string, headers ...string) string {
 	return got.Body
 }
 
-// stores checks that a request has no stored answer yet, and has one afterwards.
+// expectMissThenHit sends a request twice, checks that the second response is a cached copy of the first, and returns the body.
 func (c cacheClient) stores(target string, headers ...string) string {
 	c.t.Helper()
 	first := c.gets("MISS", target, headers...)

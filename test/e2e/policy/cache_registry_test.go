@@ -39,7 +39,8 @@ func writeImage(t *testing.T, content string) (dir, layerFile string) {
 	return dir, strings.TrimPrefix(fmt.Sprint(layer["digest"]), "sha256:")
 }
 
-// A push asks for each blob, gets 404, and then uploads it to another URL. A pull must not get that 404, nor an older image of the tag.
+// This test puts the response cache in front of a real container registry. To push an image, a client checks each blob, gets 404, and
+// then uploads the blob to a different URL. A later pull must get neither that cached 404 nor the tag's previous image.
 func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("docker-registry", "skopeo"))
 	t.Parallel()
@@ -72,6 +73,7 @@ func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 		if got := product.Read(t, filepath.Join(pulled, layer)); got != content {
 			t.Errorf("pushed %q, and pulled %q", content, got)
 		}
+		// Blobs must still be cached.
 		client := cacheClient{site: &site{daemon: d, t: t}, base: "http://" + d.HTTP}
 		client.ask("/v2/shop/web/blobs/sha256:" + layer)
 		client.gets("HIT", "/v2/shop/web/blobs/sha256:"+layer)

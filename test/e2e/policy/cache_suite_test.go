@@ -18,7 +18,7 @@ import (
 
 var cacheSuite = flag.String("cache-suite", "", "the folder of npm's http-cache-tests, for TestCacheSuite")
 
-// plainCache is nginx with the cache that the suite's own container gives it.
+// plainNginxConf is the baseline: plain nginx with the cache settings that the http-cache-tests project uses for it.
 const plainCache = `daemon off;
 pid nginx.pid;
 events { worker_connections 4096; }
@@ -32,10 +32,12 @@ http {
     }
 }`
 
+// anyHostIngress routes every hostname to the Service "suite", under the policy "suite".
 const anyHost = `apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: suite, annotations: {headgate.io/policies: suite}}
-spec: {ingressClassName: edge, rules: [{http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: suite, port: {number: 80}}}}]}}]}`
+spec: {ingressClassName: edge, rules: [{http: {paths: [{path: /, pathType: Prefix,
+    backend: {service: {name: suite, port: {number: 80}}}}]}}]}`
 
 func suiteProgram(script string, variables ...string) *exec.Cmd {
 	cmd := exec.Command("node", "--no-warnings", script)
@@ -43,11 +45,12 @@ func suiteProgram(script string, variables ...string) *exec.Cmd {
 	return cmd
 }
 
+// startServerProcess runs cmd until the test ends, and waits until it accepts connections on address.
 func runListener(t *testing.T, cmd *exec.Cmd, address string) {
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Signal(os.Interrupt)
-		_ = cmd.Wait() // the signal is no error
+		_ = cmd.Wait() // the interrupt makes Wait return an error
 	})
 	product.Eventually(t, func() error {
 		conn, err := net.Dial("tcp", address)
@@ -58,7 +61,7 @@ func runListener(t *testing.T, cmd *exec.Cmd, address string) {
 	})
 }
 
-// suitePasses runs the suite against a cache, and returns why each case has failed, or "".
+// runCacheSuite runs the suite against the cache at address. failures maps the name of every case to its error, or to "" if it passed.
 func suitePasses(t *testing.T, address string) (failures map[string]string, passed int) {
 	var results map[string]any
 	text, err := suiteProgram("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
@@ -77,6 +80,8 @@ func suitePasses(t *testing.T, address string) (failures map[string]string, pass
 	return failures, passed
 }
 
+// This test runs http-cache-tests, a conformance suite for HTTP caches, against both headgate and plain nginx. headgate must pass at
+// least as many cases.
 func TestCacheSuite(t *testing.T) {
 	if *cacheSuite == "" {
 		t.Skip("make test-cache-suite installs and runs it")
@@ -86,7 +91,7 @@ func TestCacheSuite(t *testing.T) {
 	runListener(t, suiteProgram("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
 	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainCache, plain, origin))
 	runListener(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plain)
-	// Some cases make the origin hang up, which must not eject it.
+	// Some cases make the origin close the connection, which must not remove it from load balancing.
 	g := product.NewGateway(t, "upstreams: {allowLoopback: true, eject: false}")
 	g.Write("suite.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(origin), cachePolicy("suite", "cache: {}"), anyHost)
 	g.Start()

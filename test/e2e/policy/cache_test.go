@@ -20,16 +20,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// With this space a zone has 256 KiB, an answer may have 64 KiB, and one without a length is aborted after 1 MiB.
+// The cache is small, so that tests can reach its limits. With 16 MiB, each cache zone has 256 KiB, a cacheable response may have 64
+// KiB, and a response of unknown length is aborted after 1 MiB.
 const (
 	cacheSpace    = 16 << 20
 	cacheSettings = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, cacheSpace: 16MiB}"
 )
 
-// expired is an answer that arrives ten seconds after the end of its lifetime, so that no test waits for that.
+// expiredHeaders make a response stale as soon as it arrives, so that tests need not wait for it to expire.
 var expired = []string{"Cache-Control: max-age=10", "Age: 20"}
 
-// cacheSite has a daemon of its own, because its tests fill the cache and kill nginx.
+// cacheSite is the fixture for tests of the response cache. It has its own daemon, because the tests fill the cache and kill nginx.
+// The origin returns a different body for every request, so equal bodies prove that a response came from the cache.
 type cacheSite struct {
 	*daemon
 	origin *cacheOrigin
@@ -44,7 +46,8 @@ func cachePolicy(name, spec string) string {
 	return fmt.Sprintf("apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: %s}\nspec: {shareWith: [other], %s}", name, spec)
 }
 
-// cacheIngress leads the host NAME.test to a Service. The annotations are those of ingress-nginx.
+// cacheIngress returns an Ingress that routes <name>.test to a Service. name may continue with ", namespace: other", and "x-canary"
+// shares the host of "x". Each annotation is "name: value", without the ingress-nginx prefix.
 func cacheIngress(name, service, policies string, annotations ...string) string {
 	metadata := fmt.Sprintf("name: %s, annotations: {headgate.io/policies: %q", name, policies)
 	for _, a := range annotations {
@@ -61,7 +64,8 @@ metadata: {%s}}
 spec:
   ingressClassName: edge
   tls: [%s]
-  rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`, metadata, tlsHosts, host, service)
+  rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`,
+		metadata, tlsHosts, host, service)
 }
 
 const cacheRoutes = `apiVersion: gateway.networking.k8s.io/v1
@@ -86,7 +90,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
 	product.LookAt(t)
 	at := s.origin.address()
-	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // of "password"
+	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // the hash of "password"
 	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(at), product.Service{Name: "next"}.At(at),
 		product.Service{Name: "web", Namespace: "other"}.At(at), product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(at),
 		cachePolicy("plain", "cache: {ttl: 1h}"), cachePolicy("short", "cache: {ttl: 1s}"), cachePolicy("disabled", "cache: {disabled: true}"),
@@ -111,7 +115,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(at))
 	s.Start()
 	s.Settle(t)
-	// From now on the shares stay as they are.
+	// The cache space is divided among the namespaces that use it. Use both now, so that their shares do not change during the tests.
 	s.client(t, "plain").ask("/")
 	s.client(t, "other").ask("/")
 	return s
@@ -136,6 +140,8 @@ func TestCache(t *testing.T) {
 	t.Run("a new master", s.survivesItsMaster)
 }
 
+// The policy in the manifest adds Accept-Language to the cache key, and ignores the analytics and theme cookies. Raising its version
+// purges the cache without a reload, and a POST purges one URL.
 func (s *cacheSite) hitsAndPurges(t *testing.T) {
 	manifests := product.Read(t, "testdata/cached-shop.yaml")
 	generation := s.Status(t).Proxy.Generation
@@ -169,12 +175,14 @@ func (s *cacheSite) hitsAndPurges(t *testing.T) {
 	}
 }
 
+// The policy's ttl applies only to responses that state no lifetime. Expired responses with an ETag are revalidated.
 func (s *cacheSite) keepsLifetimes(t *testing.T) {
 	short, c := s.client(t, "short"), s.client(t, "plain")
 	short.gets("MISS", "/default")
 	stated := sending("/stated", "Cache-Control: max-age=3600", "Age: 1000")
 	short.stores(stated)
 	product.Until(t, "the ttl ends", func() bool { return short.ask("/default").Header.Get(cacheStatus) == "EXPIRED" })
+	// The Age must continue from the origin's 1000 seconds, so it has four digits.
 	if got := short.ask(stated); got.Header.Get(cacheStatus) != "HIT" || len(got.Header.Get("Age")) != len("1000") {
 		t.Errorf("%+v", got)
 	}
@@ -200,13 +208,14 @@ func (s *cacheSite) storesNothingPrivate(t *testing.T) {
 		sending("/a", "Cache-Control: private", "X-Accel-Expires: 60"), sending("/a", "Vary: Accept", "Vary: *"), "/a?size=70000",
 		sending("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
-		// The second request goes past the cache, so that it waits for no other.
+		// The proxy remembers that the URL is not cacheable, so later requests bypass the cache instead of waiting for each other.
 		if c.gets("MISS", target) == c.gets("BYPASS", target) {
 			t.Errorf("%s was stored", target)
 		}
 	}
 	c.gets("MISS", "/failed?status=500")
 	c.gets("MISS", "/failed?status=500")
+	// Requests with credentials or a method override neither fill nor read the cache.
 	for i, header := range []string{"Authorization: Bearer a", "Cookie: a=b", "X-Api-Key: a", "X-HTTP-Method-Override: PUT"} {
 		target := sending(fmt.Sprint("/credentials", i), "Cache-Control: public, max-age=3600")
 		c.gets("BYPASS", target, header)
@@ -215,6 +224,7 @@ func (s *cacheSite) storesNothingPrivate(t *testing.T) {
 	}
 }
 
+// With every kind of authentication, each user has separate cache entries, and no credential is written to disk.
 func (s *cacheSite) keepsUsersApart(t *testing.T) {
 	basic := func(user string) string {
 		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user))
@@ -236,7 +246,7 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		}
 	}
 	c := s.client(t, "certificate")
-	for range 2 { // they have the same subject
+	for range 2 { // two different certificates with the same subject
 		client := c.HTTPClient()
 		client.TLS = &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*product.Issue(t, s.ca, "client")}}
 		transport := client.Transport()
@@ -245,6 +255,7 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		c.stores("/me")
 	}
 	s.walkCache(t, func(path string, _ fs.FileInfo) {
+		// [21:] strips "Authorization: Basic ".
 		if text, _ := os.ReadFile(path); strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), basic("ann:password")[21:]) {
 			t.Errorf("%s holds a credential", path)
 		}
@@ -269,7 +280,7 @@ func (s *cacheSite) keepsVariantsApart(t *testing.T) {
 		c.stores("/" + strings.Repeat("long", 500) + last)
 	}
 
-	// Another namespace takes over a host, with the same policy and names.
+	// A namespace that takes over a host must not get the previous owner's entries, even with the same policy and object names.
 	s.Write("moved.yaml", cacheIngress("moved", "web", "default/plain"))
 	s.Settle(t)
 	s.client(t, "moved").stores("/")
@@ -278,7 +289,8 @@ func (s *cacheSite) keepsVariantsApart(t *testing.T) {
 	s.client(t, "moved").stores("/")
 }
 
-// Each update takes a place among the max-requests of the Service, which would be used up unless the places were given back.
+// A stale response is served while it is refreshed in the background. The Service allows 50 concurrent requests, so 60 refreshes also
+// prove that each refresh releases its slot.
 func (s *cacheSite) updatesInTheBackground(t *testing.T) {
 	c, target := s.client(t, "updating"), sending("/updated", expired...)
 	last := c.gets("MISS", target)
@@ -287,17 +299,18 @@ func (s *cacheSite) updatesInTheBackground(t *testing.T) {
 			c.base, last = "https://updating.test", "" // HTTP/2
 			c.gets("MISS", target)
 		}
-		product.Until(t, "the answer is replaced", func() bool {
+		product.Until(t, "the cached response is replaced", func() bool {
 			before := last
 			last = c.gets("STALE UPDATING", target)
 			return last != before
 		})
 	}
+	// A 503 leaves the stale entry in place, but a 403 or 404 removes it.
 	s.origin.failures.Store("/updated", http.StatusServiceUnavailable)
 	c.gets("STALE UPDATING", target)
 	c.gets("STALE UPDATING", target)
 	s.origin.failures.Store("/updated", http.StatusForbidden)
-	product.Until(t, "an answer that is no longer given is dropped", func() bool { return c.ask(target).Status == http.StatusForbidden })
+	product.Until(t, "the 403 replaces the cached response", func() bool { return c.ask(target).Status == http.StatusForbidden })
 
 	paged, deleted := s.client(t, "pages"), sending("/deleted", expired...)
 	paged.gets("MISS", deleted)
@@ -305,6 +318,7 @@ func (s *cacheSite) updatesInTheBackground(t *testing.T) {
 	product.Until(t, "the error page replaces it", func() bool { return paged.ask(deleted).Body == "gone" })
 }
 
+// With staleIfError, a stale response hides backend errors, unless the response's own stale-if-error period has passed.
 func (s *cacheSite) coversErrors(t *testing.T) {
 	c, covered := s.client(t, "stale"), sending("/failing", expired...)
 	tooOld := sending("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
@@ -322,7 +336,7 @@ func (s *cacheSite) coversErrors(t *testing.T) {
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At())
 	s.Settle(t)
 	if c.gets("STALE", covered) != stored || c.gets("HIT", "/fresh") != fresh {
-		t.Error("other answers without endpoints")
+		t.Error("the cached responses changed when the Service lost its endpoints")
 	}
 	for _, got := range []httpclient.Response{c.ask(tooOld), c.ask("/unknown"), c.ask("/fresh", "Cookie: a=b")} {
 		if got.Status != http.StatusServiceUnavailable {
@@ -331,6 +345,7 @@ func (s *cacheSite) coversErrors(t *testing.T) {
 	}
 }
 
+// Errors that the cache hides still open the circuit breaker. While it is open, only cached responses are served.
 func (s *cacheSite) servesBehindABreaker(t *testing.T) {
 	c, covered := s.client(t, "breaker"), sending("/broken", expired...)
 	stored := c.gets("MISS", covered)
@@ -347,6 +362,7 @@ func (s *cacheSite) servesBehindABreaker(t *testing.T) {
 	}
 }
 
+// Each rule of an HTTPRoute has its own cache entries, and a rule can disable the cache of its Gateway.
 func (s *cacheSite) servesRules(t *testing.T) {
 	c := s.client(t, "rules")
 	c.stores("/")
@@ -355,10 +371,10 @@ func (s *cacheSite) servesRules(t *testing.T) {
 	if got := c.ask("/live"); got.Status != http.StatusOK || got.Header.Get(cacheStatus) != "" {
 		t.Errorf("cache.disabled: %+v", got)
 	}
-	// The first rule has a deadline and retries.
+	// Stale responses must also work for the first rule, which has a timeout and retries.
 	updated := sending("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
 	first := c.gets("MISS", updated)
-	product.Until(t, "the answer is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
+	product.Until(t, "the cached response is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
 	covered := sending("/rule", expired...)
 	c.gets("MISS", covered)
 	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
@@ -375,12 +391,13 @@ func (s *cacheSite) walkCache(t *testing.T, visit func(string, fs.FileInfo)) {
 		t.Fatal("the cache has no files")
 	}
 	for _, file := range files {
-		if info, err := os.Stat(file); err == nil { // else it was evicted
+		if info, err := os.Stat(file); err == nil { // the file may have been evicted meanwhile
 			visit(file, info)
 		}
 	}
 }
 
+// A namespace that floods the cache is limited to its half of the disk space, and cannot evict the other namespace's entries.
 func (s *cacheSite) boundsTheDisk(t *testing.T) {
 	quiet, greedy := s.client(t, "plain"), s.client(t, "other")
 	const kept, size = 20, 60_000
@@ -392,7 +409,7 @@ func (s *cacheSite) boundsTheDisk(t *testing.T) {
 	}
 	const endless = "/?endless&chunked&size=10000"
 	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.Err, io.ErrUnexpectedEOF) {
-		t.Errorf("an endless answer: %v after %d bytes", got.Err, len(got.Body))
+		t.Errorf("an endless response: %v after %d bytes", got.Err, len(got.Body))
 	}
 	greedy.with(http.MethodHead).gets("BYPASS", endless)
 	product.Eventually(t, func() error {
@@ -431,7 +448,7 @@ func (s *cacheSite) survivesItsMaster(t *testing.T) {
 		return !slices.ContainsFunc(children, func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: ") })
 	})
 	s.Settle(t)
-	s.client(t, "other").ask("/") // the shares are as before
+	s.client(t, "other").ask("/") // activates the second namespace again, which restores the previous shares
 	if got := c.gets("HIT", "/lasting"); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
 	}

@@ -18,13 +18,17 @@ func withPassword(credentials string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))
 }
 
+// A request must pass all policies on its Gateway and its rule. Claims, such as the user name "sub", come from authentication. A
+// policy without its own authentication uses the claims of the nearest authenticating policy before it.
+//
+// In this file, the expected result "web" means that the request reached the backend.
 func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
 	t.Parallel()
-	// Only a daemon without other routes shows that this one gets the thread that hashes passwords.
+	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
 	s := newDaemon(t, "").site(t)
 	s.secret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
 	s.secret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
-	s.policy("above", "forward: {X-Above: sub}")
+	s.policy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
 	s.policy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
 	s.policy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.policy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
@@ -50,13 +54,14 @@ func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
 	s.expect(get(at+"/nearest", ann, withAPIKey("robot")), "403")
 	s.expect(get(at+"/nearest", bob, withAPIKey("app")), "web")
 
-	// A policy that is named again lends its claims there, too. It borrows only where it is named first.
+	// If a policy is referenced twice, it provides its claims at both positions, but inherits claims only at the first.
 	s.expect(get(at+"/again", bob, withAPIKey("app")), "403")
 	s.expect(get(at+"/again", ann, withAPIKey("robot")), "web")
 	s.backendGot(s.expect(get(at+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
-// judgeByCookie is an authentication server. The cookies are the headers of its answer: "user=ann; groups=a,b".
+// authenticateByCookie is a fake authentication server. It turns each cookie into a response header: user=ann gives
+// X-Auth-Request-User: ann. It returns 401 without cookies, and 403 for the cookie "banned".
 func judgeByCookie(w http.ResponseWriter, r *http.Request) {
 	switch cookies := r.Header.Get("Cookie"); cookies {
 	case "":
@@ -73,6 +78,7 @@ func judgeByCookie(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// In the forward-auth style, the server learns the real request from X-Forwarded-* headers, and its redirect reaches the client.
 func TestAServerForForwardAuth(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -101,6 +107,7 @@ func TestAServerForForwardAuth(t *testing.T) {
 	s.expect(get("/public/../a", "Cookie: user=zoe"), "400")
 }
 
+// A policy can list an external authentication server together with API keys and passwords. Any one of the methods is enough.
 func TestAServerAndOtherMethods(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -124,7 +131,7 @@ func TestAServerAndOtherMethods(t *testing.T) {
 	}
 	s.backendGot(s.expect(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
 	s.backendGot(s.expect(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"), "X-User", "robot", "Authorization", "")
-	for range 3 { // a worker remembers it
+	for range 3 { // repeat, to also hit a worker's cache of verified passwords
 		s.backendGot(s.expect(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
 	}
 	s.challenges(s.expect(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
@@ -141,12 +148,15 @@ func TestAServerAndOtherMethods(t *testing.T) {
 
 	s.backendGot(s.await(get("/pages", "X-User: root"), "pages"), "X-User", "")
 
+	// While the server is broken, requests that need it fail closed, but passwords still work.
 	s.backend("auth", http.NotFoundHandler())
 	s.await(get("/", "Cookie: user=zoe"), "500")
 	s.expect(get("/login"), "500")
 	s.expect(get("/", withPassword("ann:secret")), "web")
 }
 
+// An HTTPS authentication server needs a trusted certificate with the right name. A URL with the host $host calls another route of the
+// gateway, which must not form a loop. $host cannot be only a part of the server's name.
 func TestWhereTheServerIs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -11,17 +11,20 @@ import (
 	"headgate/test/kit/product"
 )
 
+// fromClient returns a GET request with the given source IP. In this file, the result "web" means that it reached the backend.
 func fromClient(address, url string) httpclient.Request {
 	return httpclient.Request{URL: url, From: address}
 }
 
+// A policy's block "clients" allows or denies requests by client IP. "maintenance" returns 503 to all clients except those in bypass,
+// who must still pass the other policies.
 func TestClientsAndMaintenance(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.policy("office", "clients: {allow: [127.0.0.0/29], deny: [127.0.0.3]}, except: [{path: /healthz}]")
 	s.policy("works", "maintenance: {retryAfter: 30m, bypass: [127.0.0.2, 127.0.0.9]}")
 	s.policy("nobody", `clients: {deny: [0.0.0.0/0, "::/0"]}`)
-	s.ingress("web", "/", "office")
+	s.ingress("web", "/", "office") // name, path prefix, policies
 	s.ingress("works", "/works", "office, works")
 	s.ingress("nobody", "/nobody", "nobody")
 	s.await(fromClient("127.0.0.2", "/"), "web")
@@ -38,6 +41,7 @@ func TestClientsAndMaintenance(t *testing.T) {
 	}
 }
 
+// `headgate apply` installs a policy, shows the changes of an edit with --dry-run, and rejects a misspelled field.
 func TestAppliedPoliciesAndTheirDifferences(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -67,11 +71,11 @@ func TestAppliedPoliciesAndTheirDifferences(t *testing.T) {
 	s.expect(fromClient("127.0.0.2", "/"), "web")
 }
 
-// The steps build on one another.
+// Policies can allow or deny clients by country, using a GeoIP database.
 func TestCountries(t *testing.T) {
 	t.Parallel()
 	database := filepath.Join(product.PublicDir(t), "countries.mmdb")
-	write := func(content []byte) { product.Must(t, os.WriteFile(database, content, 0o644)) } // in place
+	write := func(content []byte) { product.Must(t, os.WriteFile(database, content, 0o644)) }
 	d := newDaemon(t, "geoipDatabase: "+database)
 	s := d.site(t)
 	s.policy("home", "clients: {allow: [DE, 127.0.0.9]}")
@@ -79,6 +83,7 @@ func TestCountries(t *testing.T) {
 	s.ingress("home", "/", "home")
 	s.ingress("embargo", "/embargo", "embargo")
 	d.Start()
+	// Without a database, both routes fail closed.
 	s.expect(fromClient("127.0.0.9", "/"), "503")
 	s.expect(fromClient("127.0.0.9", "/embargo"), "503")
 	s.reports("home", "geoipDatabase cannot be used")
@@ -90,6 +95,7 @@ func TestCountries(t *testing.T) {
 		s.await(fromClient(client, "/embargo"), want[1])
 	}
 
+	// A database that is overwritten in place takes effect without a reload.
 	conf := d.NginxConf()
 	write(mmdb.Database(t, mmdb.Flat, map[string]string{"127.0.0.2/32": "AT", "127.0.0.3/32": "DE"}))
 	s.await(fromClient("127.0.0.3", "/"), "web")
@@ -98,6 +104,7 @@ func TestCountries(t *testing.T) {
 		t.Error("another database has changed nginx.conf")
 	}
 
+	// If the file is corrupt, the last good database stays in use, even after a restart.
 	d.Stop()
 	write([]byte("<html>"))
 	d.Start()

@@ -9,12 +9,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Blue is the folder of manifests. Green cannot be read, so it has no endpoints.
+// clusterSettings puts the gateway in front of two clusters. The home cluster blue, which supplies the routes, is the test's folder of
+// manifests. Green is unreachable, so it has no endpoints.
 const clusterSettings = cacheSettings + `
 clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/green, namespaces: ["*"]}]
 clusterTestNetworks: [127.0.0.1/32]
 upstreamKeepAlive: {timeout: 5s}`
 
+// A client in clusterTestNetworks can send a test request to a specific cluster with these headers.
 const toBlue, toGreen = "Headgate-Cluster: blue", "Headgate-Cluster: green"
 
 func TestSeveralClusters(t *testing.T) {
@@ -44,6 +46,7 @@ func clusterHeaderSkipsTheCache(s *site) {
 	}
 }
 
+// A test request must still pass authentication, and does not use the cache of authentication decisions.
 func clusterHeaderSkipsNoCheck(s *site) {
 	var asked atomic.Int32
 	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -66,7 +69,8 @@ func clusterHeaderSkipsNoCheck(s *site) {
 	}
 }
 
-// An administrator tests a cluster while it is half built. That must not keep its share from it after the repair.
+// Administrators send test requests to clusters that do not work yet. Those failures must not eject endpoints from load balancing, or
+// the cluster would miss its share of the traffic after it is repaired.
 func clusterHeaderEjectsNoEndpoint(s *site) {
 	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/broken" {
@@ -96,6 +100,8 @@ func explainSaysWhyAServiceStaysHome(s *site) {
 	})
 }
 
+// After `headgate clusters shift` moves all traffic to green, `clusters wait blue` must wait for open requests and recent sticky
+// sessions, but not for idle connections.
 func clusterDrainsAfterAShift(s *site) {
 	prints := func(want string, args ...string) {
 		s.t.Helper()
@@ -115,8 +121,8 @@ func clusterDrainsAfterAShift(s *site) {
 	prints(" in blue", "backends", s.namespace+"/web")
 	prints("still has a share", "clusters", "wait", "blue")
 
-	stream := s.httpClient().Open(s.t, get(url+"?live"))
-	s.expect(get(url), "200") // leaves an idle keepalive connection
+	stream := s.httpClient().Open(s.t, get(url+"?live")) // the backend keeps this response open
+	s.expect(get(url), "200")                            // leaves an idle keepalive connection
 	prints("100", "clusters", "shift", "green=100", "--force")
 	s.expect(get(url), "503")
 	prints("only clusters at weight 0", "explain", url)

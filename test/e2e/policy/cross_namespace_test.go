@@ -7,7 +7,8 @@ import (
 	"headgate/ops/echo"
 )
 
-// aliasOf replaces the site's Service "web" with an ExternalName for the Service "web" of another site.
+// aliasServiceTo replaces the site's Service "web" with an ExternalName that points to the Service "web" of another site. A site is a
+// test fixture with its own namespace and hostname.
 func (s *site) aliasOf(owner *site) {
 	s.t.Helper()
 	s.apply("service-web", "{kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
@@ -20,6 +21,11 @@ func (s *site) grantTo(other *site, group, kind string) {
  spec: {from: [{group: %q, kind: %s, namespace: %s}], to: [{group: "", kind: Service, name: web}]}}`, group, kind, other.namespace))
 }
 
+// The owner's application trusts X-User, because its policy sets that header. The guest namespace reaches the same application through
+// an ExternalName Service. The guest must not be able to set identity headers in any way, unless it uses the owner's policy or the
+// owner creates a ReferenceGrant.
+//
+// Each Ingress is given as its name, path, policies and annotations. The result "web" means that the backend responded.
 func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	t.Parallel()
 	const login = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
@@ -48,7 +54,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.backendGot(guest.await(modified, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
 	guest.reports("snippet", "create a ReferenceGrant")
 
-	// The application still trusts the header while its policy is broken.
+	// The header stays protected while the owner's policy is broken, because the application still trusts it.
 	owner.remove("secret-keys")
 	guest.backendGot(guest.await(get("/", "X-User: root"), "web"), "X-User", "")
 
@@ -57,6 +63,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.backendGot(guest.await(modified, "web"), "Remote-User", "root")
 }
 
+// The same protection applies if the guest mirrors requests to the owner's application.
 func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
 	owner := newGuardedSite(t, shared)
@@ -77,6 +84,7 @@ func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T)
 	guest.reports("snippet", "requests are not mirrored to it")
 }
 
+// The same protection applies if the guest uses the owner's application as its authentication server.
 func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
 	owner := newGuardedSite(t, shared)
@@ -100,7 +108,8 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
  {type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: alias, port: 80},
   http: {path: /filter, allowedHeaders: [X-User, Remote-User], allowedResponseHeaders: [X-User]}}}]}`)
 
-	guest.backendGot(guest.await(get("/plain", "X-User: forged"), "web"), "X-User", "forged") // the route's own backend trusts no header
+	// The guest's own backend does not rely on X-User, so it may receive the header.
+	guest.backendGot(guest.await(get("/plain", "X-User: forged"), "web"), "X-User", "forged")
 	for _, path := range []string{"/copied", "/own", "/policy", "http://" + guest.routeHost + "/"} {
 		guest.await(get(path, "X-User: forged"), "web")
 	}
@@ -113,6 +122,8 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	owner.neverRecorded(app, "forged")
 }
 
+// With requireReferenceGrants, every reference to another namespace's Service needs a grant for the kind of the referring object. Each
+// call of grantTo replaces the previous grant.
 func TestReferenceGrantsCanBeRequired(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")

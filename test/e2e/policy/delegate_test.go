@@ -8,13 +8,18 @@ import (
 	"headgate/ops/echo"
 )
 
+// A Gateway's owner can delegate paths of a host to other namespaces with a policy. Here the team gets /blog, except for /blog/pay.
+// Its rules for other paths must not take requests from the owner, and return 500 where no other rule matches.
+//
+// The expected result of a request is a status or the name of a backend: "web" for the owner's, and "team" for the team's.
 func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	t.Parallel()
 	owner, team := newSite(t), newSite(t)
 	team.backend("web", echo.Handler{Name: "team"})
 	_, port, _ := net.SplitHostPort(owner.HTTP)
 	owner.policy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/blog: [%s], /blog/pay: [pay]}}]", owner.routeHost, team.namespace))
-	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}}, spec: {gatewayClassName: headgate,
+	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}},
+	    spec: {gatewayClassName: headgate,
  listeners: [{name: http, protocol: HTTP, port: %s, hostname: %s, allowedRoutes: {namespaces: {from: All}}}]}}`, port, owner.routeHost))
 	owner.route("site", "", rule("/shop"), rule("/blog/pay"))
 	teamRoute := func(matches string) {
@@ -29,15 +34,19 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 		owner.expect(get(site+path, "X-A: b"), want)
 	}
 
-	// The team may have meant to protect what the expression matches, so its own prefix does not get those requests.
+	// This regular expression overlaps /blog/pay, so it is rejected. It may have been meant to protect those paths, so they return 500
+	// instead of falling back to the team's rule for /blog.
 	teamRoute("{path: {type: RegularExpression, value: '/blog/.*'}}")
 	owner.await(get(site+"/blog/a"), "500")
 	owner.expect(get(site+"/blog/pay/a"), "web")
 
+	// Without the policy, the Gateway's routes fail closed.
 	owner.remove("policy-paths")
 	owner.await(get(site+"/blog"), "500")
 }
 
+// Normally, the route with the most specific hostname wins. The namespace pay must get its delegated paths even though its route has
+// no hostname, and the route of storefront has the exact one.
 func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
 	t.Parallel()
 	owner, storefront, pay := newSite(t), newSite(t), newSite(t)

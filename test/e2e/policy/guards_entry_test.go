@@ -8,6 +8,11 @@ import (
 	"testing"
 )
 
+// A client's forged X-User header must not reach any backend, even through the nginx variable $http_x_user in a snippet or annotation.
+// A snippet may deny a request because of the forged value, but not admit it.
+//
+// In this file, each Ingress is given as its subdomain, path, policies and annotation pairs. An expected result is a status or a
+// backend: "web" is the main backend, and "side" receives authentication calls, mirrored requests and requests for error pages.
 func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)
@@ -45,6 +50,8 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	s.neverRecorded(side, "forged")
 }
 
+// A route that uses another namespace's policy must not be able to capture that policy's API keys or passwords, whether through an
+// authentication call, a mirror, an error page or a snippet.
 func TestARouteCannotCollectCredentials(t *testing.T) {
 	t.Parallel()
 	owner := newGuardedSite(t, shared)
@@ -60,6 +67,7 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 		"mirror-target", s.serviceURL("side")+"/mirror$request_uri", "custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", `proxy_set_header X-Copy "$http_x_api_key $http_authorization"; if ($arg_early) { return 404; }`)
 	ban := s.subdomainIngress("ban", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ bob) { return 410; }`)
+	// This snippet tries to leak the first letter of the key through a rewrite.
 	probe := s.subdomainIngress("probe", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ ^t) { rewrite ^ /t break; }`)
 
 	for i, header := range []string{withAPIKey("bob"), "Authorization: Bearer " + apiKeyOf("bob"), basicHeader("ann")} {
@@ -74,13 +82,14 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 	s.expect(get(ban, withAPIKey("bob")), "410")
 	s.expect(get(probe, withAPIKey("bob")), "403")
 
-	// What is no credential of the policy is meant for the backend.
+	// An Authorization header that is not one of the policy's credentials is passed on to the backend.
 	for _, header := range []string{"Authorization: Bearer of-the-backend", basicHeader("stranger")} {
 		got := s.expect(get(url, withAPIKey("bob"), header), "web")
 		s.backendGot(got, "Authorization", strings.TrimPrefix(header, "Authorization: "))
 	}
 }
 
+// Although credentials are hidden from the backend, every access check must still see them, even if several checks read the same header.
 func TestEveryCheckGetsItsCredential(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)
@@ -99,7 +108,7 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 
 	got := s.await(get("http://"+s.routeHost, withAPIKey("bob"), basicHeader("ann")), "web")
 	s.backendGot(got, "X-Api-Key", "", "Authorization", "")
-	s.awaitRecorded(auth, "Basic") // a route hides nothing from the server of its Gateway
+	s.awaitRecorded(auth, "Basic") // a route's policy must not hide the password from the Gateway's authentication server
 	s.backendGot(s.await(get(twice, basicHeader("ann")), "web"), "Authorization", "")
 	s.backendGot(s.expect(get(moved+"/old", withAPIKey("bob")), "web"), "X-Api-Key", "")
 	s.expect(get(moved+"/old"), "401")
@@ -109,7 +118,8 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 	s.backendGot(got, "Authorization", strings.TrimPrefix(basicHeader("ann"), "Authorization: "))
 }
 
-// The cookie is removed by its name, so this test needs no identity provider.
+// The session cookie of an OIDC login must not reach the backends of another namespace on the same host. The gateway removes the
+// cookie by its name, so the test needs no identity provider.
 func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	t.Parallel()
 	owner := newSite(t)
@@ -131,7 +141,7 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	team.ingress("page", "/team/page", login, "configuration-snippet", "return 404;",
 		"custom-http-errors", "401,404", "default-backend", "side")
 
-	// On a Gateway, the routes of a name and those of a wildcard share the requests for that name.
+	// On a Gateway, a route for an exact hostname shares its requests, and thus its cookies, with a wildcard route.
 	_, port, _ := net.SplitHostPort(owner.HTTP)
 	owner.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
  {name: http, protocol: HTTP, port: `+port+`, hostname: "*.gw.$HOST", allowedRoutes: {namespaces: {from: All}}}]}}
@@ -146,19 +156,19 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed"), "web"), "Cookie", "")
 	}
 	team.backendGot(team.expect(get("https://"+owner.host+"/plain", cookies...), "web"), "Cookie", "a=1; b=2")
-	long := "a=" + strings.Repeat("1", 300) // the proxy reads long values without copying them
+	long := "a=" + strings.Repeat("1", 300) // long header values take a separate code path in the proxy
 	for _, url := range []string{"/plain", "/team/exempt"} {
 		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed; "+long), "web"), "Cookie", long)
 	}
 	team.await(get("/team/page", cookies...), "side")
 
-	// Browsers keep their sessions while the policy is missing.
+	// The cookie is still removed while the policy is missing, because browsers keep sending it.
 	owner.remove("policy-login")
 	team.expect(get("/"), "503")
 	team.expect(get("/plain", cookies...), "web")
 	team.neverRecorded(web, "sealed")
 	team.neverRecorded(side, "sealed")
 
-	// Another host may lead to a second gateway with a login of its own.
+	// On a host without a login, the cookie is kept, because it may belong to a second gateway behind this one.
 	team.backendGot(team.expect(get(unrelated, "Cookie: headgate-session-abc=1"), "web"), "Cookie", "headgate-session-abc=1")
 }

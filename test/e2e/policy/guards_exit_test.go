@@ -7,6 +7,11 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// A policy's list "except" exempts paths from authentication. The exemption must not apply if a rewrite turns the exempt path into a
+// path that is protected on the backend.
+//
+// In this file, each Ingress is given as its subdomain or name, path, policies and annotation pairs. An expected result is a status,
+// or the name of the backend that responded.
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)
@@ -28,6 +33,7 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	s.subdomainIngress("beside", "/admin", "api")
 	snippet := s.subdomainIngress("snippet", "/", "api", "configuration-snippet", "proxy_pass http://upstream_balancer/admin$is_args$args;")
 
+	// These URLs look exempt, but are rewritten to protected paths, so they need a key.
 	for _, url := range []string{
 		routes + "/.well-known/acme-challenge/x", routes + "/healthz", routes + "/public/admin",
 		fixed + "/.well-known/acme-challenge/x", language + "/healthz/admin", query + "/healthz?page=admin",
@@ -36,6 +42,7 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 		s.await(posting(url, withAPIKey("bob")), "web")
 		s.expect(posting(url), "401")
 	}
+	// These rewrites reach no protected path, so the exemption applies.
 	for url, target := range map[string]string{
 		routes + "/api/healthz": "/healthz", routes + "/api/healthz/a%20b?c": "/healthz/a%20b?c", strip + "/api/healthz": "/healthz",
 		added + "/healthz": "/app/healthz", added + "/public/a%20b/": "/app/public/a%20b/", alone + "/healthz": "/status",
@@ -49,6 +56,8 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	printed(t, s.Output("explain", added+"/healthz"), "lifts its checks", "/app/healthz")
 }
 
+// Error pages and mirrors send extra requests. For an unauthenticated client, those must not go to the protected backend "web". The
+// backends return 404 for paths that end in /missing.
 func TestAnExemptRequestReachesNoCheckedPathSideways(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)
@@ -72,6 +81,8 @@ func TestAnExemptRequestReachesNoCheckedPathSideways(t *testing.T) {
 	s.neverRecorded(web, " /?id=7")
 }
 
+// Many frameworks let a header or the query parameter _method override the HTTP method. No spelling of such an override may bypass a
+// policy that depends on the method.
 func TestNoSpellingOverridesACheckedMethod(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)

@@ -5,12 +5,14 @@ import (
 	"testing"
 )
 
-// ruleForHeader sends requests to a backend if one of their headers matches a regular expression.
+// ruleForHeader returns an HTTPRoute rule that sends a request to a backend if the header matches a regular expression.
 func ruleForHeader(header, pattern, backend string) string {
 	return fmt.Sprintf("{matches: [{headers: [{type: RegularExpression, name: %s, value: %q}]}], backendRefs: [{name: %s, port: 80}]}",
 		header, pattern, backend)
 }
 
+// Routing happens before authentication, so a rule that matches an identity header sees the client's own value. The request is
+// rejected unless that value is the user whom the policy then authenticates. An expected result is a status or the name of a backend.
 func TestAForgedIdentitySelectsNoRule(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -27,12 +29,13 @@ func TestAForgedIdentitySelectsNoRule(t *testing.T) {
 		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann"), "403")
 		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann", header+": bob"), "403")
 		s.expect(get(url+"/open/refused", header+": ann"), "403")
-		// A forged value that selects no rule is only removed.
+		// If the forged value matches no rule, the request passes with the real user's name in the header.
 		s.backendGot(s.expect(get(url, withAPIKey("bob"), header+": root"), "web"), header, "bob")
 	}
 	s.neverRecorded(admin, "refused")
 }
 
+// Header matches must not see the gateway's session cookies, or a route could guess them piece by piece.
 func TestAHeaderMatchCannotReadALoginCookie(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -43,5 +46,6 @@ func TestAHeaderMatchCannotReadALoginCookie(t *testing.T) {
 
 	s.await(get(url, "Cookie: headgate-session-a=sealed; track=beta"), "matched")
 	s.expect(get(url, "Cookie: headgate-session-a=beta"), "web")
+	// The 500 zeros make the header long, which takes a separate code path in the proxy.
 	s.expect(get(url, fmt.Sprintf("Cookie: track=stable; __Host-headgate-session-a=beta%0500d", 0)), "web")
 }

@@ -9,6 +9,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// The policies of a Gateway run before the policies and filters of its routes. A request that the Gateway rejects must therefore never
+// reach a route's authentication server. In this file, an expected result is a status or the name of the backend that responded.
 func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)
@@ -29,6 +31,7 @@ func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	s.neverRecorded(auth, "refused", apiKeyOf("bob"))
 }
 
+// The host's configuration imposes API keys on /keys and a quota on /quota. No annotation or nginx snippet may bypass them.
 func TestARouteCannotLiftTheChecksOfTheConfiguration(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "policies: [{use: platform/keys, namespaces: [test-*]}, {use: platform/quota, namespaces: [test-*]}]")
@@ -41,6 +44,7 @@ func TestARouteCannotLiftTheChecksOfTheConfiguration(t *testing.T) {
  spec: {limits: [{requests: 2, per: month}], except: [{path: /keys}]}}`)
 	s.recordingBackend("web")
 	side := s.recordingBackend("side")
+	// The arguments are the name, the path, the policies and annotation pairs.
 	s.ingress("server", "/keys/server", "", "auth-url", s.serviceURL("side"))
 	s.ingress("inject", "/keys/inject", "", "configuration-snippet", `more_set_input_headers "X-Api-Key: `+apiKeyOf("bob")+`";`)
 	s.ingress("page", "/keys/page", "", "custom-http-errors", "401,404", "default-backend", "side",
@@ -71,6 +75,7 @@ func TestARouteCannotLiftTheChecksOfTheConfiguration(t *testing.T) {
 	}
 }
 
+// Each level calls the authentication server with its own path, so the recorded paths show the order: Gateway, ListenerSet, route.
 func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -78,7 +83,7 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
 	for _, owner := range []string{"gateway", "set", "route"} {
 		s.policy(owner, `authenticate: [{external: {url: "`+s.serviceURL("auth")+"/of-"+owner+`"}}]`)
 	}
-	// Within one owner, allow runs after authenticate. It must still run before the authenticate of the next owner.
+	// Within one level, "allow" runs after "authenticate". It must still run before the next level authenticates, so a POST stops here.
 	s.policy("read-only", "allow: [{methods: [GET]}]")
 	_, port, _ := net.SplitHostPort(s.HTTP)
 	s.apply("listeners", `{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: gateway}},
