@@ -16,19 +16,20 @@ import (
 	"headgate/bench/stage"
 )
 
-// Requests a second beside single changes, and while routes come and go.
+// These are the rates of background requests per second: during single route changes, and while many routes are added and removed.
 const steadyRate, churnRate = 200, 1000
 
-// gatewayPlan is what `make bench-gateway` measures.
+// gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
 type gatewayPlan struct {
-	crds, cpu       string // a folder; a file
-	routes, churned int
+	crds, cpu       string // folder with the Gateway API CRDs; file with the output of bench-cpu
+	routes, churned int    // number of permanent routes; number of routes to add and remove
 }
 
-// layout is how the routes lie on host names. Each route names both; the host name of the listener selects one.
+// layout says whether each route has its own hostname, or all routes share one. Every HTTPRoute lists both hostnames, so changing the
+// hostname of the Gateway's listener switches between the layouts.
 type layout struct {
 	key, what, listener string
-	target              string // host and path, a format for the name of the route
+	target              string // format string that turns a route's name into "host/path"
 }
 
 func layouts() []layout {
@@ -38,7 +39,7 @@ func layouts() []layout {
 	}
 }
 
-// layoutFigures are what one layout gave.
+// layoutResults holds the measurements for one layout.
 type layoutFigures struct {
 	figures
 	layout
@@ -53,7 +54,7 @@ func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
 func measureGateway(ctx context.Context, s *stage.Stage, p plan) ([]layoutFigures, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
 		return nil, err
 	}
@@ -111,6 +112,7 @@ func (b *bed) measureLayout(ctx context.Context, f *layoutFigures) error {
 	return err
 }
 
+// useLayout changes the listener's hostname, and waits until the target goes from 404 to 200.
 func (b *bed) useLayout(ctx context.Context, l layout, target string) error {
 	if err := b.reconnect(ctx); err != nil {
 		return err
@@ -122,7 +124,7 @@ func (b *bed) useLayout(ctx context.Context, l layout, target string) error {
 	return errors.Join(e.write, err, b.settle(ctx, b.plan.gateway.routes))
 }
 
-// repoint moves the first route to the other of two Services.
+// switchRouteBackend switches the first route between two Services, and times the change.
 func (b *bed) repoint(ctx context.Context, target string) (event, error) {
 	from, to, service := b.cluster.peerA, b.cluster.peerB, "other"
 	if b.at == to {
@@ -135,7 +137,7 @@ func (b *bed) repoint(ctx context.Context, target string) (event, error) {
 		func(a answer) bool { return a == answer{http.StatusOK, to} })
 }
 
-// churn attaches further routes and detaches them, as fast as the API server takes that.
+// measureChurn adds many routes and removes them again, as fast as the API server allows.
 func (b *bed) churn(ctx context.Context, f *layoutFigures) error {
 	p := b.plan.gateway
 	defer b.loadRoutes(ctx, f, churnRate)()
@@ -150,7 +152,7 @@ func (b *bed) churn(ctx context.Context, f *layoutFigures) error {
 	return err
 }
 
-// loadRoutes asks the routes that stay, in turn, until stop is called.
+// startRouteTraffic sends requests round-robin to the permanent routes. stop ends that, and adds the counts to the results.
 func (b *bed) loadRoutes(ctx context.Context, f *layoutFigures, rate float64) (stop func()) {
 	g := load.Start(ctx, load.Config{Address: address, Rate: rate, URL: func(n int64) string {
 		return "http://" + fmt.Sprintf(f.target, routeName(int(n)%b.plan.gateway.routes))

@@ -13,16 +13,17 @@ import (
 	"headgate/bench/stage"
 )
 
-// gatewayResult is the last line of `make bench-gateway`. Times are by layout.
+// gatewayResult is printed as JSON on the last line of `make bench-gateway`, which times changes to HTTPRoutes.
+// Changed and API are keyed by the layout of the routes: "own_hosts" (one hostname per route) or "one_host".
 type gatewayResult struct {
 	Routes   int                      `json:"routes"`
-	Changed  map[string]percentiles   `json:"changed_ms"`
-	API      map[string]percentiles   `json:"api_answer_ms"`
+	Changed  map[string]percentiles   `json:"changed_ms"`    // from the write until all nginx workers serve the change
+	API      map[string]percentiles   `json:"api_answer_ms"` // from the write until the API server responds
 	Churned  int                      `json:"attached_and_detached"`
 	Requests int64                    `json:"requests"`
 	Reloads  uint64                   `json:"reloads"`
 	Errors   int                      `json:"errors"`
-	CPU      map[string]figure.Spread `json:"cpu_to_ingress,omitempty"`
+	CPU      map[string]figure.Spread `json:"cpu_to_ingress,omitempty"` // CPU time per request, relative to Ingresses
 }
 
 func reportGateway(ctx context.Context, out io.Writer, p plan, all []layoutFigures) error {
@@ -54,7 +55,8 @@ func reportGateway(ctx context.Context, out io.Writer, p plan, all []layoutFigur
 	return errors.Join(err, figure.Result(out, r))
 }
 
-// addCPU prints the table of `bench-cpu -gateway`, and takes over its result. That program divides the cores in another way.
+// includeCPUReport copies the table from the saved output of `bench-cpu -gateway`, and adds its numbers to r.
+// That benchmark has to run as a separate program, because it assigns the CPU cores differently.
 func (r *gatewayResult) addCPU(out io.Writer, file string) error {
 	if file == "" {
 		return nil

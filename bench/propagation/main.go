@@ -1,11 +1,9 @@
-// Command propagation is `make bench-propagation`: how long a change in a real API server takes until every
-// worker of the proxy serves it, for a changed endpoint and for a new Ingress, at 3,000 and at 10,000 routes,
-// and what it costs in reloads and errors. With -gateway it is `make bench-gateway`, and with -policies
-// `make bench-policies`. See docs/performance.md.
+// Command propagation implements `make bench-propagation`. It measures how long it takes until all nginx workers serve a change that
+// was written to a real API server. It times endpoint changes and new Ingresses, with 3,000 and with 10,000 routes, and counts reloads
+// and errors. With -gateway it implements `make bench-gateway`, and with -policies `make bench-policies`. See docs/performance.md.
 //
-// The clock starts before the write is sent to the API server and stops when the last worker has answered a
-// request by the new state, over a connection that is known to be that worker's. So the figure holds the API
-// server's own work, too; how long its answer took is shown beside it.
+// The clock starts just before the write, and stops when the last worker's response reflects the change. The benchmark has a dedicated
+// connection to each worker for that. The time includes the API server's own work, so the report also shows that part separately.
 package main
 
 import (
@@ -17,14 +15,14 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, testcluster string
-	events                int // of each kind at each size
-	sizes                 []int
+	headgate, testcluster string // paths of the binaries
+	events                int    // number of timed changes, per kind of change and size
+	sizes                 []int  // numbers of routes to measure with
 	seed                  uint64
 	gateway               gatewayPlan
-	policyCRD             string // a file
+	policyCRD             string // path of the file with the EdgePolicy CRD
 }
 
 func main() {

@@ -23,47 +23,47 @@ import (
 
 const (
 	address = "127.0.0.1:8000"
-	// Between two events the gateway comes to rest: its window for coalescing is over, and passes that follow
-	// from the last event, too. The length varies so that events fall on no rhythm of anybody's.
+	// The pause between two timed changes lets the gateway become idle, so that it does not batch them.
+	// Its length is random, so that the changes do not fall into step with any periodic task.
 	shortestGap, longestGap = 50 * time.Millisecond, 110 * time.Millisecond
-	// settleTimeout is for the daemon to have read what was written to the API server.
+	// settleTimeout limits the wait for the daemon to catch up with the API server.
 	settleTimeout = 60 * time.Second
 	steadyEvery   = 5 * time.Millisecond
 )
 
-// figures are what one size gave.
+// measurements holds the propagation times for one cluster size.
 type figures struct {
 	routes            int
 	endpoint, ingress series
 	reloads           uint64
-	requests, failed  int64 // of the steady traffic
-	first             error // the first thing that went wrong, to be reported
+	requests, failed  int64 // counts of the background requests
+	first             error
 }
 
-// series are the times of one kind of event; those that went wrong are counted instead.
+// series holds the timings for one kind of change. A change that failed is only counted in errors.
 type series struct {
-	served []time.Duration // until the last worker serves it
-	api    []time.Duration // until the API server has answered the write
+	served []time.Duration // from the write until all nginx workers serve the change
+	api    []time.Duration // from the write until the API server responds
 	errors int
 }
 
 func (f figures) errors() int { return f.endpoint.errors + f.ingress.errors + int(f.failed) }
 
-// bed is everything that runs.
+// testbed is a running API server and gateway.
 type bed struct {
 	plan    plan
 	cluster *bedOfRoutes
 	gateway *edge.Gateway
-	probes  []*probe
+	probes  []*probe // one connection to each nginx worker
 	random  *rand.Rand
-	at      string // peer of the probed service
-	names   int    // of Ingresses made so far
+	at      string // the only endpoint of the Service whose changes are timed
+	names   int
 }
 
 func measure(ctx context.Context, s *stage.Stage, p plan) ([]figures, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 	return startBed(ctx, s, p, c, address, p.sizes[0])
 }
 
-// startBed starts headgate with a listener for Ingresses, and connects to its workers once it has the routes.
+// startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
 func startBed(ctx context.Context, s *stage.Stage, p plan, c *bedOfRoutes, listener string, routes int) (*bed, error) {
 	workers := runtime.NumCPU()
 	g, err := edge.Start(ctx, s, edge.Config{
@@ -111,10 +111,10 @@ func startBed(ctx context.Context, s *stage.Stage, p plan, c *bedOfRoutes, liste
 	if err != nil {
 		return nil, err
 	}
-	return &bed{plan: p, cluster: c, gateway: g, probes: probes, at: c.peerA, random: rand.New(rand.NewPCG(p.seed, 0))}, nil //nolint:gosec // lengths of gaps
+	return &bed{plan: p, cluster: c, gateway: g, probes: probes, at: c.peerA, random: rand.New(rand.NewPCG(p.seed, 0))}, nil //nolint:gosec // only picks the lengths of pauses
 }
 
-// holds is satisfied when exactly that many routes are served without a problem.
+// servesRoutes returns a status check that passes when exactly that many routes are served, with no problems or pending changes.
 func holds(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
 		if s.Counts.Routes != routes || len(s.Problems) > 0 || s.Revision.Applied != s.Revision.Desired {
@@ -124,7 +124,7 @@ func holds(routes int) func(admin.Status) error {
 	}
 }
 
-// size grows to that many routes and measures there.
+// measureAtSize grows the cluster to the given number of routes, and times both kinds of change.
 func (b *bed) size(ctx context.Context, routes int) (figures, error) {
 	if err := b.cluster.grow(ctx, routes); err != nil {
 		return figures{}, err
@@ -173,7 +173,7 @@ func (b *bed) settle(ctx context.Context, routes int) error {
 	}
 }
 
-// events plays one kind of event, one after the other.
+// timeChanges calls makeChange repeatedly, with pauses, and collects the timings.
 func (b *bed) events(ctx context.Context, f *figures, play func(context.Context) (event, error)) (series, error) {
 	s := series{}
 	for range b.plan.events {
@@ -186,7 +186,7 @@ func (b *bed) events(ctx context.Context, f *figures, play func(context.Context)
 		e, err := play(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return s, ctx.Err() //nolint:wrapcheck // Ctrl-C
+			return s, ctx.Err() //nolint:wrapcheck // only fails when interrupted
 		case e.write != nil:
 			return s, e.write
 		case err != nil:
@@ -205,24 +205,24 @@ func (b *bed) events(ctx context.Context, f *figures, play func(context.Context)
 	return s, nil
 }
 
-// reconnect starts over with fresh connections, perhaps to other workers, once all is quiet again.
+// reconnect replaces all probe connections, because they may be broken or a reload may have replaced the workers.
 func (b *bed) reconnect(ctx context.Context) error {
 	workers, err := workersOf(ctx, b.gateway.Workers, len(b.probes))
 	if err != nil {
 		return err
 	}
-	_ = closeAll(b.probes) // one of them may be gone
+	_ = closeAll(b.probes) // Some may already be closed.
 	b.probes, err = connect(ctx, address, workers)
 	return err
 }
 
-// event is one change and what happened to it.
+// changeTiming is the result of one change. See series for the meaning of the durations.
 type event struct {
 	served, api time.Duration
-	write       error // the API server refused it: nothing can be said of the gateway
+	write       error // set if the API server rejected the write, which is not the gateway's fault
 }
 
-// endpoint moves the probed service to its other peer.
+// switchEndpoint replaces the probed Service's endpoint. Each backend responds with its own address, which shows the switch.
 func (b *bed) endpoint(ctx context.Context) (event, error) {
 	from, to := b.cluster.peerA, b.cluster.peerB
 	if b.at == to {
@@ -235,7 +235,7 @@ func (b *bed) endpoint(ctx context.Context) (event, error) {
 		func(a answer) bool { return a == answer{http.StatusOK, to} })
 }
 
-// ingress adds a host.
+// addIngress creates an Ingress with a new hostname.
 func (b *bed) ingress(ctx context.Context) (event, error) {
 	name := fmt.Sprintf("new-%d", b.names)
 	b.names++
@@ -245,7 +245,7 @@ func (b *bed) ingress(ctx context.Context) (event, error) {
 		func(a answer) bool { return a == answer{http.StatusOK, b.at} })
 }
 
-// change writes to the API server while every worker is asked.
+// timeChange calls write, and then polls each worker until its response satisfies isNew. Earlier responses must satisfy isOld.
 func (b *bed) change(ctx context.Context, host string, write func(context.Context) error, old, want func(answer) bool) (event, error) {
 	e := event{}
 	served := make([]time.Time, len(b.probes))
@@ -253,7 +253,7 @@ func (b *bed) change(ctx context.Context, host string, write func(context.Contex
 	start := time.Now()
 	e.write = write(ctx)
 	e.api = time.Since(start)
-	// Asking sooner would take the cores from the API server. Asking late can only make the time longer.
+	// Polling starts only now, so that it takes no CPU time from the API server. That can overstate the result, but never understate it.
 	var g errgroup.Group
 	for i, p := range b.probes {
 		g.Go(func() error {
@@ -266,16 +266,15 @@ func (b *bed) change(ctx context.Context, host string, write func(context.Contex
 	return e, errors.Join(errs...)
 }
 
-// clear takes the new Ingresses away.
 func (b *bed) clear(ctx context.Context) error {
 	names := b.names
 	b.names = 0
-	return cluster.Each(ctx, names, func(ctx context.Context, i int) error { //nolint:wrapcheck // Remove did
+	return cluster.Each(ctx, names, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
 		return b.cluster.Remove(ctx, fmt.Sprintf("new-%d", i))
 	})
 }
 
-// steadyTraffic asks for a host that is always served, until stop is called; every answer but 200 is a failure.
+// startBackgroundTraffic sends requests to a host that must always work, until stop is called. Any status other than 200 is a failure.
 func (b *bed) steadyTraffic(ctx context.Context, f *figures) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var requests, failed atomic.Int64

@@ -15,14 +15,15 @@ import (
 	"headgate/bench/stage"
 )
 
-// `make bench-policies` gives each policy an Ingress. Each Secret serves a hundred of them.
+// `make bench-policies` measures how fast a change to an EdgePolicy, or to an API key in its Secret, reaches all nginx workers.
+// Each policy protects one Ingress, and each Secret is shared by 100 policies. A consumer is the owner of an API key.
 const (
 	policies, secrets, consumersOfSecret = 1000, 10, 10_000
-	// policyBudget holds from the API server's answer on, in milliseconds.
+	// policyBudgetMs is the target for the time from the API server's response until all workers serve the change.
 	policyBudget = 100
 )
 
-// policyFigures are what `make bench-policies` gave.
+// policyMeasurements holds the timings of policy changes and of API key changes.
 type policyFigures struct {
 	figures
 	policy, consumer series
@@ -33,7 +34,7 @@ func consumerKey(secret, consumer int) string { return fmt.Sprintf("key-%04d-%02
 func measurePolicies(ctx context.Context, s *stage.Stage, p plan) ([]policyFigures, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
 		return nil, err
 	}
@@ -55,10 +56,12 @@ func measurePolicies(ctx context.Context, s *stage.Stage, p plan) ([]policyFigur
 	}
 	var f policyFigures
 	stop := b.steadyTraffic(ctx, &f.figures)
+	// Turn maintenance mode on and off in policy 0.
 	f.policy, err = b.events(ctx, &f.figures, b.toggle(0, http.StatusServiceUnavailable, func(ctx context.Context, n int) error {
 		return c.PatchPolicy(ctx, "p0", `"maintenance": `+[]string{"null", "{}"}[n%2])
 	}))
 	if err == nil {
+		// In the Secret of policy 1, replace the first consumer's key with an unused key, and restore it.
 		f.consumer, err = b.events(ctx, &f.figures, b.toggle(1, http.StatusUnauthorized, func(ctx context.Context, n int) error {
 			return c.PatchSecret(ctx, "keys1", "c0", consumerKey(1, n%2*consumersOfSecret))
 		}))
@@ -85,9 +88,11 @@ func (c *bedOfRoutes) createPolicies(ctx context.Context) error {
 	}))
 }
 
-// toggle plays writes after which the first consumer of a policy is refused (odd n) and admitted in turn.
+// toggleAccess returns a function that makes and times one change per call. After write with an odd n, the policy's first consumer
+// must get deniedStatus. After an even n, it must get 200 again.
 func (b *bed) toggle(policy, refusal int, write func(ctx context.Context, n int) error) func(context.Context) (event, error) {
 	n, statuses := 0, []int{http.StatusOK, refusal}
+	// The probe writes this string into its Host header, so the line break adds a second header.
 	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
 	return func(ctx context.Context) (event, error) {
 		n++
@@ -98,7 +103,7 @@ func (b *bed) toggle(policy, refusal int, write func(ctx context.Context, n int)
 	}
 }
 
-// policyResult is the last line of `make bench-policies`.
+// policyResult is printed as JSON on the report's last line.
 type policyResult struct {
 	Policies  int         `json:"policies"`
 	Consumers int         `json:"consumers"`

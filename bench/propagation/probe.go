@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// probeEvery is the resolution of the clock for the first fineProbes questions; a change that takes longer is
-	// not asked for so often: the proxy ends a connection after 1,000 requests.
+	// A probe polls at fastPollInterval, which is the resolution of the measurement, for its first fastPolls requests.
+	// Then it slows down, because nginx closes a connection after 1,000 requests.
 	probeEvery, fineProbes = time.Millisecond, 200
 	probeSlowly            = 10 * time.Millisecond
 	probeTimeout           = 5 * time.Second
-	// wornAfter requests a connection is replaced between two events.
+	// A connection that has carried renewAfterRequests requests is replaced before the next timed change.
 	wornAfter = 200
 )
 
-// probe is a kept connection to one worker of the proxy.
+// probe is a keep-alive connection to one particular nginx worker. The benchmark polls it to see when that worker serves a change.
 type probe struct {
 	conn   net.Conn
 	reader *bufio.Reader
@@ -37,7 +37,6 @@ type probe struct {
 	asked  int
 }
 
-// answer is what a worker said.
 type answer struct {
 	status int
 	body   string
@@ -45,7 +44,7 @@ type answer struct {
 
 func (a answer) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
 
-// ask sends a request to "host" or "host/path" and waits for the answer. Lines of further headers may follow the host.
+// get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n".
 func (p *probe) ask(target string) (answer, error) {
 	host, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
@@ -62,11 +61,11 @@ func (p *probe) ask(target string) (answer, error) {
 	return a, nil
 }
 
-// readAnswer reads one answer that has a Content-Length. It is lean: the probes share cores with what they probe.
+// readResponse parses one HTTP response with a Content-Length. It avoids net/http, because the probes share the CPU with nginx.
 func readAnswer(r *bufio.Reader) (answer, error) {
 	status, err := r.ReadSlice('\n')
 	if err != nil {
-		return answer{}, err //nolint:wrapcheck // ask does
+		return answer{}, err //nolint:wrapcheck // the caller adds context
 	}
 	fields := bytes.Fields(status)
 	if len(fields) < 2 {
@@ -80,7 +79,7 @@ func readAnswer(r *bufio.Reader) (answer, error) {
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return answer{}, err //nolint:wrapcheck // ask does
+			return answer{}, err //nolint:wrapcheck // the caller adds context
 		}
 		name, value, isHeader := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
 		if !isHeader {
@@ -96,7 +95,7 @@ func readAnswer(r *bufio.Reader) (answer, error) {
 	for read := 0; read < length; {
 		n, err := r.Read(body[read:])
 		if err != nil {
-			return answer{}, err //nolint:wrapcheck // ask does
+			return answer{}, err //nolint:wrapcheck // the caller adds context
 		}
 		read += n
 	}
@@ -104,8 +103,7 @@ func readAnswer(r *bufio.Reader) (answer, error) {
 	return a, nil
 }
 
-// connect opens a connection to each worker. A worker accepts what comes while the others are stopped, so
-// they are, for a moment.
+// connectProbes opens one probe for each worker.
 func connect(ctx context.Context, address string, workers []int) ([]*probe, error) {
 	var probes []*probe
 	for _, worker := range workers {
@@ -118,7 +116,7 @@ func connect(ctx context.Context, address string, workers []int) ([]*probe, erro
 	return probes, nil
 }
 
-// renew replaces connections that have few requests left.
+// renewProbes replaces connections before they can reach nginx's limit of requests.
 func renew(ctx context.Context, address string, probes []*probe) error {
 	workers := make([]int, len(probes))
 	for i, p := range probes {
@@ -132,7 +130,7 @@ func renew(ctx context.Context, address string, probes []*probe) error {
 		if err != nil {
 			return err
 		}
-		_ = p.conn.Close() // the proxy may have been faster
+		_ = p.conn.Close() // nginx may already have closed it.
 		probes[i] = fresh
 	}
 	return nil
@@ -146,6 +144,7 @@ func closeAll(probes []*probe) error {
 	return errors.Join(errs...)
 }
 
+// connectTo opens a probe to one worker. It suspends all other workers meanwhile, so that only this worker can accept the connection.
 func connectTo(ctx context.Context, address string, worker int, workers []int) (*probe, error) {
 	for _, other := range workers {
 		if other == worker {
@@ -154,7 +153,7 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 		if err := syscall.Kill(other, syscall.SIGSTOP); err != nil {
 			return nil, fmt.Errorf("stop worker %d: %w", other, err)
 		}
-		defer func() { _ = syscall.Kill(other, syscall.SIGCONT) }() // one that is gone needs none
+		defer func() { _ = syscall.Kill(other, syscall.SIGCONT) }() // This only fails if the worker has exited.
 		if err := stopped(ctx, other); err != nil {
 			return nil, err
 		}
@@ -164,7 +163,7 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	p := &probe{conn: conn, reader: bufio.NewReader(conn), worker: worker}
-	// An answer proves that the connection was accepted; whose it is, the kernel knows.
+	// Any response shows that the connection has been accepted. Then verify that the right worker has it.
 	if _, err := p.ask("nobody.test"); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -174,7 +173,7 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 	return p, nil
 }
 
-// stopped waits until a process has stopped: before, a new connection could still wake it, and it alone.
+// awaitSuspended waits until SIGSTOP has taken effect. Until then, the kernel could still wake only this process for a new connection.
 func stopped(ctx context.Context, pid int) error {
 	end := time.Now().Add(probeTimeout)
 	for time.Now().Before(end) {
@@ -192,7 +191,7 @@ func stopped(ctx context.Context, pid int) error {
 	return fmt.Errorf("worker %d does not stop", pid)
 }
 
-// belongs looks for the other end of a connection among the open files of a process.
+// checkAcceptedBy returns an error unless the process has the server's end of the connection among its open files.
 func belongs(conn net.Conn, pid int) error {
 	near, err := netip.ParseAddrPort(conn.LocalAddr().String())
 	if err != nil {
@@ -212,7 +211,7 @@ func belongs(conn net.Conn, pid int) error {
 	return fmt.Errorf("the connection is not worker %d's", pid)
 }
 
-// inodeOf finds a socket of this network namespace by its addresses.
+// inodeOf returns the inode of the TCP socket with these addresses in the current network namespace.
 func inodeOf(local, remote string) (uint64, error) {
 	table, err := os.Open("/proc/self/net/tcp")
 	if err != nil {
@@ -227,7 +226,7 @@ func inodeOf(local, remote string) (uint64, error) {
 	return 0, fmt.Errorf("no connection from %s to %s", local, remote)
 }
 
-// await asks a worker until it answers as wanted, and gives the time of that; answers in between must be old.
+// awaitChange polls the worker until a response satisfies isNew, and returns that time. All earlier responses must satisfy isOld.
 func (p *probe) await(ctx context.Context, host string, old func(answer) bool, want func(answer) bool) (time.Time, error) {
 	end := time.Now().Add(probeTimeout)
 	for n := 0; ; n++ {
@@ -252,7 +251,7 @@ func (p *probe) await(ctx context.Context, host string, old func(answer) bool, w
 	}
 }
 
-// workersOf waits until the proxy has n workers, and gives them.
+// awaitWorkers waits until nginx has exactly n workers, and returns their process IDs.
 func workersOf(ctx context.Context, list func(context.Context) ([]int, error), n int) ([]int, error) {
 	end := time.Now().Add(probeTimeout)
 	for {

@@ -33,7 +33,7 @@ func TestReadAnswer(t *testing.T) {
 	}
 }
 
-// The other end of a connection within this process is found, and found to be this process's.
+// The test accepts its own connection. So the server's end must be found in this process, and not in its parent.
 func TestBelongs(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -58,7 +58,7 @@ func TestBelongs(t *testing.T) {
 	}
 }
 
-// The keys of RESULT are read by others.
+// Other tools parse the RESULT line, so its JSON keys must stay stable.
 func TestResultKeys(t *testing.T) {
 	var b strings.Builder
 	ms := time.Millisecond
@@ -75,9 +75,12 @@ func TestResultKeys(t *testing.T) {
 	}
 }
 
+// The budget of 8 ms (p50) applies to the time after the API server's response. A change that takes 21 ms in total misses it if the
+// API server took 1 ms, and meets it if the API server took 13 ms.
 func TestRowTellsAMissedBudget(t *testing.T) {
 	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, errors: 1}
 	line := strings.Join(row(10000, "endpoint change", s), "|")
+	// The cells are: routes, kind, min, p50, p99, max, API time, p50 / p99 after that, budget, changes, errors.
 	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {
 		t.Errorf("%s, want %s", line, want)
 	}

@@ -11,13 +11,14 @@ import (
 	"headgate/bench/stage"
 )
 
-// percentiles are milliseconds.
+// percentiles summarizes durations, in milliseconds.
 type percentiles struct {
 	P50 float64 `json:"p50"`
 	P99 float64 `json:"p99"`
 }
 
-// result is the last line: the figures of the largest size; reloads and errors are those of all sizes.
+// result is printed as JSON on the report's last line. It has the times from an API write until all nginx workers serve the change,
+// for the largest number of routes. Reloads and Errors are totals over all sizes.
 type result struct {
 	Routes   int         `json:"routes"`
 	Endpoint percentiles `json:"endpoint_ms"`
@@ -25,7 +26,7 @@ type result struct {
 	Reloads  uint64      `json:"reloads"`
 	Errors   int         `json:"errors"`
 
-	// These count from the API server's response, as the budget does.
+	// These two exclude the API server's own time: they start when it responds to the write.
 	EndpointAfter percentiles `json:"endpoint_after_response_ms"`
 	IngressAfter  percentiles `json:"ingress_after_response_ms"`
 }
@@ -34,7 +35,7 @@ func of(times []time.Duration) percentiles {
 	return percentiles{figure.Milliseconds(figure.Percentile(times, 0.5)), figure.Milliseconds(figure.Percentile(times, 0.99))}
 }
 
-// The budget holds from the API server's answer on, in milliseconds, with up to 10,000 routes.
+// These are the targets in milliseconds, from the API server's response until all workers serve a change, for up to 10,000 routes.
 const budgetP50, budgetP99 = 8, 50
 
 func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
@@ -70,11 +71,11 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 			line += fmt.Sprintf("; first error: %v", f.first)
 		}
 		if _, err := io.WriteString(out, line); err != nil {
-			return err //nolint:wrapcheck // the writer's own words
+			return err //nolint:wrapcheck // a write error needs no context
 		}
 	}
 	if _, err := io.WriteString(out, "\n\n"); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	return figure.Result(out, r)
 }
@@ -92,6 +93,7 @@ func (s series) afterResponse() []time.Duration {
 	return times
 }
 
+// tableRowWithBudget formats the timings of one kind of change, and adds "MISSED" if they exceed a target.
 func rowWithin(routes int, kind string, s series, p50, p99 float64) []string {
 	p, after := of(s.served), of(s.afterResponse())
 	limit := fmt.Sprintf("%g / %g", p50, p99)

@@ -1,6 +1,6 @@
-// Command reach is `make bench-reach`: how soon an edge host with the default settings follows a node that dies or a pod
-// network that is blocked, and what clients notice, in the cluster of test/kit/cnilab; and how long planning takes for
-// 1,000 nodes. See docs/further-measurements.md.
+// Command reach implements `make bench-reach`. It measures how fast a gateway host with default settings reacts when a Kubernetes node
+// dies or blocks the pod network, and how that affects clients. It uses the simulated cluster of test/kit/cnilab.
+// It also times the computation of IP routes for 1,000 nodes. See docs/further-measurements.md.
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate string
-	repeats  int
+	headgate string // path of the binary
+	repeats  int    // how often each failure is measured
 }
 
 func main() {

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	clients, rate = 64, 400
-	allRouted     = "n1 route, n2 route, n3 route"
+	clients, rate = 64, 400 // rate is in requests per second
+	// allRouted is the healthy state: the gateway reaches the pods on the nodes n1 to n3 by IP routes, and not through a NodePort.
+	allRouted = "n1 route, n2 route, n3 route"
 )
 
 type figures struct {
@@ -21,13 +22,13 @@ type figures struct {
 	planning planning.Figures
 }
 
-// event is something that happens to the cluster, the peers that must follow, and what was measured.
+// event is a failure or recovery in the cluster, together with its measurements.
 type event struct {
 	key, name string
 	play      func()
-	peers     string
+	peers     string // how the gateway must reach the pods afterwards, in the format of allRouted
 
-	seconds []float64
+	seconds []float64 // the gateway's reaction time in each repetition
 	traffic load.Segment
 }
 
@@ -44,7 +45,7 @@ func events(l *cnilab.Lab, edge *cnilab.Edge) []*event {
 
 func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
 	f := &figures{planning: planning.Measure(p.repeats)}
-	return f, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+	return f, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := cnilab.New(t, cnilab.Config{Headgate: p.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
 		edge := l.Local.AddEdge("").Start()
 		edge.AwaitPeers("web", allRouted)
@@ -65,9 +66,10 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
 	})
 }
 
-// replacePod gives the next fault a pod without a history: passive health checks eject a pod for twice as long each time.
+// replacePod replaces the node's pod before the next failure. Passive health checks double a pod's ejection time with each failure, so
+// reusing the pod would distort later measurements.
 func replacePod(node *cnilab.Node, edge *cnilab.Edge, traffic *cnilab.Traffic) {
 	node.Pods[0].Evict(func() { edge.AwaitPeers("web", "n1 route, n2 route") })
 	traffic.AwaitPods(edge.IPv4, node.AddPod())
-	traffic.Count()
+	traffic.Count() // Discard the requests that were sent during the replacement.
 }

@@ -8,17 +8,17 @@ import (
 	"headgate/test/kit/product"
 )
 
-// patterns are those of one host, and the path that is requested there.
+// regexCase is a hostname with regular expressions, and a request path that makes them run for a long time.
 type patterns struct {
 	key, path string
-	paths     []string // anchored at the beginning
-	condition string   // of a snippet; it is searched for in the whole path
+	paths     []string // Ingress paths, which are anchored at the start
+	condition string   // regex for an nginx snippet, which is searched for anywhere in the path
 }
 
 func (p patterns) host() string { return strings.ReplaceAll(p.key, "_", "-") + ".test" }
 
 func cases() []patterns {
-	// The end has what the patterns need, or PCRE would give up at once.
+	// The paths end in a digit and "b", because PCRE fails immediately if a character that the pattern requires is absent.
 	long, short := "/"+strings.Repeat("a", 8000)+"-0b", "/"+strings.Repeat("a", 250)+"-0b"
 	var many, words []string
 	for i := range 200 {
@@ -39,6 +39,7 @@ func cases() []patterns {
 	}
 }
 
+// manifests returns one Ingress for each case, with their IngressClass and Service.
 func site() string {
 	var b strings.Builder
 	b.WriteString(product.Class("headgate") + product.Service{Name: "web"}.At(fmt.Sprint(cluster.Peer(0), ":", cluster.BackendPort)))

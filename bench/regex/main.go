@@ -1,5 +1,5 @@
-// Command regex is `make bench-regex`: the longest time for which one request holds a worker in regular expressions, with patterns that
-// are slow although they stay below PCRE's limit of steps. See docs/performance.md.
+// Command regex implements `make bench-regex`. It measures for how long one request can block an nginx worker with regular
+// expressions. It uses patterns that are slow although they stay below PCRE's match limit. See docs/performance.md.
 package main
 
 import (
@@ -25,13 +25,13 @@ import (
 
 const address = "127.0.0.1:8000"
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, nginx string
-	repeats         int
+	headgate, nginx string // paths of the binaries
+	repeats         int    // requests per case
 }
 
-// row is the answer to a case, and the CPU time of the worker's longest turn for each request.
+// caseResult holds the HTTP status of one case, and for how long its requests blocked the worker.
 type row struct {
 	key    string
 	status int
@@ -68,7 +68,7 @@ func measure(ctx context.Context, s *stage.Stage, p plan) ([]row, error) {
 				return nil, fmt.Errorf("%s: %w", c.key, err)
 			}
 		}
-		r.holds = figure.SpreadOf(holds[1:]).Rounded(1) // the first request compiles
+		r.holds = figure.SpreadOf(holds[1:]).Rounded(1) // Skip the first request, which compiles the patterns.
 		rows = append(rows, r)
 	}
 	return rows, nil
@@ -91,7 +91,8 @@ func start(ctx context.Context, s *stage.Stage, p plan) (*edge.Gateway, error) {
 	})
 }
 
-// hold sends one request while the worker watches its own event loop.
+// measureStall sends one request, and returns its status and the CPU time of the worker's longest event loop iteration.
+// /v1/stalls makes the worker observe its event loop for 200 ms, and the request is sent 50 ms into that window.
 func hold(ctx context.Context, g *edge.Gateway, url string) (status int, ms float64, err error) {
 	var seen struct {
 		MaxCPU float64 `json:"maxCpuMs"`

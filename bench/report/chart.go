@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The size of the chart's bars, in pixels.
+// The dimensions of the bar chart in docs/performance.md, in pixels.
 const (
 	longestBar  = 420
 	barDistance = 34
@@ -16,21 +16,22 @@ const (
 // bar is one proxy in the chart.
 type bar struct {
 	Label string
-	// Cost is the CPU time of a request of the web site, relative to headgate.
+	// Cost is the proxy's CPU time per request in the web site benchmark, divided by headgate's.
 	Cost     float64
 	Y, Width int
 }
 
-// bars returns headgate and its rivals, the cheapest first.
+// bars returns a bar for headgate and for each measured competitor, sorted by increasing cost.
 func (all results) bars() ([]bar, error) {
 	bars := []bar{{Label: "headgate", Cost: 1}}
 	for _, rival := range []struct {
-		row, program string
-		position     int
+		row, program string // key in the benchmark's results; name of the proxy
+		position     int    // selects a version if the benchmark used several of this proxy
 	}{
 		{"site_nginx", "nginx", 0}, {"site_haproxy", "HAProxy", 0}, {"site_haproxy3", "HAProxy", 1},
 		{"site_traefik", "Traefik", 0}, {"site_caddy", "Caddy", 0},
 	} {
+		// The benchmark reports headgate's time divided by the other proxy's, or NaN if it did not measure that proxy.
 		ratio, valueErr := all.value("site." + rival.row + ".median")
 		version, versionErr := all.version("site", rival.program, rival.position)
 		if err := errors.Join(valueErr, versionErr); err != nil {

@@ -1,8 +1,8 @@
-// Command report is `make bench-report`. It runs the benchmarks of plan.go on one machine and one commit, and writes docs/performance.md,
-// its chart and the table in README.md from their results.
+// Command report implements `make bench-report`. It runs the benchmarks in plan.go on one machine and one commit.
+// From their results, it generates docs/performance.md, its chart, and the table in README.md.
 //
-// Each result is saved as soon as its benchmark ends, so an interrupted run continues where it stopped. The results of a complete run
-// are committed as results.json. From that file, `make generate` writes the pages again after somebody has edited a template.
+// Each result is saved as soon as its benchmark ends, so an interrupted run can be resumed. The results of a complete run are
+// committed as results.json. After a template has been edited, `make generate` regenerates the pages from that file.
 package main
 
 import (
@@ -53,6 +53,8 @@ func splitNames(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
+// measureAndPublish runs the benchmarks and writes results.json. It omits the benchmarks in skip, and reuses the previously published
+// results for those in keep.
 func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.Duration) error {
 	here, err := currentOrigin(ctx)
 	if err != nil {
@@ -75,7 +77,7 @@ func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.
 	return writeJSON(publishedFile, all)
 }
 
-// writePublishedPages leaves the pages as they are if no run has been published.
+// writePublishedPages generates the pages from results.json. It does nothing if that file does not exist.
 func writePublishedPages() error {
 	var all results
 	err := readJSON(publishedFile, &all)

@@ -11,7 +11,7 @@ import (
 	"headgate/bench/stage"
 )
 
-// origin says what was measured, and where. All results of one run have the same origin.
+// origin identifies the commit and the machine on which a benchmark ran. All results of one run have the same origin.
 type origin struct {
 	Commit  string `json:"commit"`
 	Machine string `json:"machine"`
@@ -23,13 +23,13 @@ func (o origin) String() string {
 	return fmt.Sprintf("commit %s on machine %s (%s)", o.Commit, o.MachineHash, o.Machine)
 }
 
-// currentOrigin fails unless bin/headgate was built from exactly the commit that is checked out.
+// currentOrigin returns the origin for a new run. It fails if the working tree is dirty, or bin/headgate is from another commit.
 func currentOrigin(ctx context.Context) (origin, error) {
 	commit, err := outputOf(ctx, "git", "rev-parse", "--short=12", "HEAD")
 	if err != nil {
 		return origin{}, err
 	}
-	// What this command writes may differ from the commit, so that one benchmark can be repeated after a complete run.
+	// Ignore the files that this command generates, so that a single benchmark can be repeated after a complete run.
 	changes, err := outputOf(ctx, "git", "status", "--porcelain", "--", ":!"+pageFile, ":!"+chartFile, ":!"+readmeFile, ":!bench/report")
 	if err != nil {
 		return origin{}, err
@@ -47,7 +47,7 @@ func currentOrigin(ctx context.Context) (origin, error) {
 	return origin{Commit: commit, Machine: stage.Hardware(), MachineHash: machineHash()}, nil
 }
 
-// machineHash uses both the host name and the machine ID, because a container may lack either one.
+// machineHash hashes both the hostname and the machine ID, because a container may lack either of them.
 func machineHash() string {
 	name, _ := os.Hostname()
 	id, _ := os.ReadFile("/etc/machine-id")

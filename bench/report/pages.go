@@ -10,26 +10,26 @@ import (
 	"text/template"
 )
 
-// The files that are written, relative to the root of the repository.
+// These files are generated from the benchmark results. The paths are relative to the root of the repository.
 const (
 	pageFile   = "docs/performance.md"
 	chartFile  = "docs/images/performance.svg"
 	readmeFile = "README.md"
 )
 
-// The generated table of the README stands between these lines.
+// These marker lines enclose the generated table in the README.
 const (
 	readmeStart = "<!-- `make bench-report` writes this table. -->\n"
 	readmeEnd   = "<!-- End of the table. -->\n"
 )
 
-// notMeasured stands for a figure of a skipped benchmark.
+// notMeasured is shown instead of a number if its benchmark was skipped.
 const notMeasured = "–"
 
 //go:embed templates
 var templates embed.FS
 
-// writePages writes no file unless all of them can be rendered.
+// writePages renders and writes all generated files. It writes nothing if any of them fails to render.
 func writePages(all results) error {
 	readme, err := os.ReadFile(readmeFile)
 	if err != nil {
@@ -69,13 +69,14 @@ func renderPages(all results, readme string) (map[string]string, error) {
 	if !found {
 		return nil, fmt.Errorf("%s must have the lines %q and %q around its table of figures", readmeFile, readmeStart, readmeEnd)
 	}
+	// In the README, links to sections must point into the performance page.
 	table := strings.ReplaceAll(files[readmeFile], "](#", "]("+pageFile+"#")
 	files[readmeFile] = before + readmeStart + "\n" + table + "\n" + readmeEnd + after
 	return files, nil
 }
 
-// functions are those that the templates can call. For example, {{value "scale.build_ms" | atMost 700 0}} may give the two table cells
-// "1,371 | 700, **missed**".
+// templateFuncs returns the functions that the templates can call. For example, {{value "scale.build_ms" | atMost 700 0}} compares a
+// result with a target ("budget") of 700, without decimal places. It may produce the table cells "1,371 | 700, **missed**".
 func functions(all results) template.FuncMap {
 	return template.FuncMap{
 		"value":    all.value,
@@ -101,12 +102,12 @@ func atLeast(budget float64, digits int, value float64) string {
 	return besideBudget(value, budget, digits, budget-value)
 }
 
-// besideBudget returns two table cells. The budget is missed if the shortfall is positive.
+// valueAndBudgetCells formats a value and its budget as two table cells. It marks the budget as missed if shortfall is positive.
 func besideBudget(value, budget float64, digits int, shortfall float64) string {
 	valueText := formatNumber(digits, value)
 	budgetText := formatNumber(digits, budget)
 	if shortfall > 0 {
-		if valueText == budgetText { // rounding would hide why
+		if valueText == budgetText { // Add a digit, so that the difference is visible.
 			valueText = formatNumber(digits+1, value)
 		}
 		budgetText += ", **missed**"
@@ -114,7 +115,7 @@ func besideBudget(value, budget float64, digits int, shortfall float64) string {
 	return valueText + " | " + budgetText
 }
 
-// formatNumber rounds to some digits after the point, and separates thousands with commas.
+// formatNumber rounds to the given number of decimal places, and separates thousands with commas.
 func formatNumber(digits int, value float64) string {
 	if math.IsNaN(value) {
 		return notMeasured

@@ -1,16 +1,16 @@
 package main
 
-// benchmark is one step of the run. Templates find its figures under its name.
+// benchmark is one command that `make bench-report` runs. The page templates refer to its results by name.
 type benchmark struct {
 	name string
-	// command is a program with its arguments in the syntax of the shell. Environment variables may precede it.
+	// command is a shell command line, which may begin with environment variables.
 	command string
 }
 
-// plan lists the benchmarks. The most important ones come first, because a time limit cuts off the last ones.
+// plan lists the benchmarks by decreasing importance, because the time limit may cut off the end of the list.
 //
-// The whole run should fit into half an hour on two cores, so most benchmarks repeat less often than their own make targets do.
-// templates/page.tmpl tells the reader how often: change both together.
+// The whole run should take at most half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
+// templates/page.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
 	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
 	const vip = "bin/bench-vip -router= "

@@ -21,6 +21,8 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
+// The fake benchmarks print a file. At first, "a" fails, because its file is missing. The second call must run "a" again, but reuse
+// the saved result of "b".
 func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t)
@@ -49,6 +51,7 @@ func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
 	_, err = all.value("a.rows.1.ms")
 	wantError(t, err, "no number at a.rows.1.ms")
 
+	// Results must not be mixed if the commit, the machine type or the machine hash differs.
 	for _, other := range []origin{{"def", "Xeon", "01"}, {"abc", "EPYC", "01"}, {"abc", "Xeon", "02"}} {
 		r.origin = other
 		_, err = r.runAll(t.Context(), plan)
@@ -59,7 +62,7 @@ func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
 	}
 }
 
-// With no time at all, this also proves that the templates name only benchmarks of the plan.
+// A time limit of 0 skips all benchmarks. Rendering then also verifies that the templates only refer to benchmarks that exist.
 func TestThePageNamesWhatTheTimeLimitCutOff(t *testing.T) {
 	r := newRunner(t)
 	r.timeLimit = 0
@@ -87,6 +90,7 @@ func TestThePageNamesWhatTheTimeLimitCutOff(t *testing.T) {
 	wantError(t, err, `no benchmark "typo"`)
 }
 
+// The arguments of atMost and atLeast are the target ("budget"), the number of decimal places, and the measured value.
 func TestMissedBudgetsAreMarked(t *testing.T) {
 	for want, got := range map[string]string{
 		"1.10 | 1.10":              atMost(1.10, 2, 1.10),
@@ -114,6 +118,7 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Each bar is {label, cost relative to headgate, y position, width}. The cost is the reciprocal of the median above.
 	for i, want := range []bar{
 		{"tuned nginx 1.22.1", 0.5, 0, 53}, {"headgate", 1, 34, 105},
 		{"tuned HAProxy 3.0.11", 2, 68, 210}, {"tuned Traefik 3.7.1", 2.5, 102, 263}, {"tuned HAProxy 2.6.12", 4, 136, 420},
@@ -124,6 +129,7 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	}
 }
 
+// A result can be kept from an earlier run on the same type of machine. The page must then say which commit it is from.
 func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	r := newRunner(t)
 	r.timeLimit = 0

@@ -12,24 +12,24 @@ import (
 	"strings"
 )
 
-// result is what one benchmark has measured.
+// result holds the measurements of one benchmark, as they are stored in results.json.
 type result struct {
 	Name    string `json:"name"`
 	Command string `json:"command"`
 	Origin  origin `json:"origin"`
-	// Kept results were taken over from an earlier run, and the page says so.
+	// Kept is set if the result was copied from an earlier run. The generated page says so.
 	Kept bool `json:"kept,omitempty"`
-	// Skipped results have none of the fields below.
+	// Skipped is set if the benchmark did not run. The fields below are then empty.
 	Skipped bool    `json:"skipped,omitempty"`
 	Seconds float64 `json:"seconds"`
 	// BusyPercent is the share of the machine's CPU time that other programs used just before the benchmark.
 	BusyPercent float64 `json:"busyPercent"`
-	// Versions and Figures are the benchmark's lines "versions" and "RESULT".
+	// Versions is the text of the output line that begins with "versions". Figures is the JSON of the line that begins with "RESULT".
 	Versions string         `json:"versions"`
 	Figures  map[string]any `json:"figures"`
 }
 
-// parse takes the versions and the figures from what a benchmark has printed.
+// parse fills in Versions and Figures from the benchmark's output.
 func (r *result) parse(output string) error {
 	for line := range strings.Lines(output) {
 		if versions, found := strings.CutPrefix(line, "versions "); found {
@@ -42,7 +42,7 @@ func (r *result) parse(output string) error {
 		}
 	}
 	for key, value := range r.Figures {
-		if value == nil { // a row that did not run
+		if value == nil { // null marks a measurement that did not run.
 			delete(r.Figures, key)
 		}
 	}
@@ -52,15 +52,15 @@ func (r *result) parse(output string) error {
 	return nil
 }
 
-// results are those of one run, in the order of the plan.
+// results holds all results of one run, in execution order. Its exported methods are used by the page templates.
 type results []result
 
-// Measured leaves out the results that were kept from an earlier run.
+// Measured returns the results that were not copied from an earlier run.
 func (all results) Measured() results {
 	return slices.DeleteFunc(slices.Clone(all), func(r result) bool { return r.Kept })
 }
 
-// keep returns the results with some names, marked as kept. They must be from the same type of machine.
+// keep returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
 func (all results) keep(names []string, here origin) (kept results, err error) {
 	for _, name := range names {
 		r, err := all.named(name)
@@ -76,6 +76,7 @@ func (all results) keep(names []string, here origin) (kept results, err error) {
 	return kept, nil
 }
 
+// checkOrigins returns an error unless all measured results are from the same commit and machine.
 func (all results) checkOrigins() error {
 	measured := all.Measured()
 	for _, r := range measured {
@@ -94,8 +95,8 @@ func (all results) named(name string) (result, error) {
 	return all[i], nil
 }
 
-// value returns the number at a path such as "vip.link_down.median_ms": the name of a benchmark, followed by keys of its RESULT line
-// or positions in a list. The number is NaN if the benchmark was skipped, or lacked the program that the path names.
+// value returns the number at a path such as "vip.link_down.median_ms": a benchmark's name, followed by JSON keys or list indexes.
+// It returns NaN if the benchmark was skipped, or if the path names an optional program that was not installed.
 func (all results) value(path string) (float64, error) {
 	steps := strings.Split(path, ".")
 	r, err := all.named(steps[0])
@@ -132,7 +133,7 @@ func child(node any, step string) any {
 	return nil
 }
 
-// version returns the version of a program that a benchmark has used. If it has used several, position counts them from 0.
+// version returns the version of a program that a benchmark used. If it used several versions, position is the index of one of them.
 func (all results) version(benchmark, program string, position int) (string, error) {
 	r, err := all.named(benchmark)
 	if err != nil || r.Skipped || r.lacksProgramIn(program) {
@@ -181,7 +182,7 @@ func readJSON(path string, into any) error {
 	return nil
 }
 
-// writeJSON never leaves half a file behind under the path, even if the run is interrupted.
+// writeJSON writes the file atomically, so that an interrupted run leaves no partial file.
 func writeJSON(path string, value any) error {
 	text, err := json.MarshalIndent(value, "", " ")
 	if err != nil {

@@ -32,14 +32,14 @@ type runner struct {
 	folder string
 	origin origin
 	skip   []string // names of benchmarks
-	// kept are published results of an earlier commit. Their benchmarks do not run.
+	// kept holds results from an earlier commit that are reused instead of running their benchmarks.
 	kept     results
 	progress io.Writer
 	// timeLimit is for one call of runAll. Benchmarks that have not ended by then count as skipped.
 	timeLimit time.Duration
 }
 
-// runAll runs the benchmarks that have no saved result. If one fails, the others still run, so that the next call only repeats that one.
+// runAll runs each benchmark that has no saved result yet. It continues after a failure, so a later call only repeats the failed ones.
 func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 	if err := r.checkSkipped(plan); err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (r runner) checkSkipped(plan []benchmark) error {
 	return nil
 }
 
-// savedResults returns the results of earlier calls by name. It leaves out those whose command has been edited since.
+// savedResults loads the results of earlier calls, by name. It ignores a result if the benchmark's command has changed since.
 func (r runner) savedResults(plan []benchmark) (map[string]result, error) {
 	saved := map[string]result{}
 	for _, b := range plan {
@@ -128,7 +128,7 @@ func (r runner) run(ctx context.Context, b benchmark) (result, error) {
 		return result{}, err
 	}
 	r.say(b, "runs: "+b.command)
-	// The command alone decides what is measured, whatever the caller's environment has.
+	// Unset the variables that would change the measurement, so that it depends only on the command.
 	cmd := exec.CommandContext(ctx, "sh", "-c", "exec env -u QUICK -u PART -u HEADGATE_TEST_PROXY "+b.command)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = cleanupTimeout
@@ -150,10 +150,10 @@ func (r runner) file(b benchmark, extension string) string {
 }
 
 func (r runner) say(b benchmark, text string) {
-	_, _ = fmt.Fprintln(r.progress, b.name, text) // the results do not depend on it
+	_, _ = fmt.Fprintln(r.progress, b.name, text) // A lost progress message is harmless.
 }
 
-// busyPercent watches the machine for a moment, and returns the share of its CPU time that was not idle.
+// busyPercent returns the machine's CPU utilization over the next 300 ms.
 func busyPercent(ctx context.Context) (float64, error) {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {
