@@ -21,12 +21,13 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// oddities make requests and answers that no parser was written for. Its randomness is that of a seed.
+// trafficFuzzer generates malformed HTTP requests and responses from a seeded random source.
 type oddities struct{ *rand.Rand }
 
+// pick returns a random element. Callers repeat an element to make it more likely.
 func (o oddities) of(list ...string) string { return list[o.IntN(len(list))] }
 
-// once tells true in one of n cases.
+// oneIn returns true with a probability of 1/n.
 func (o oddities) once(n int) bool { return o.IntN(n) == 0 }
 
 func (o oddities) bytes(most int) string {
@@ -95,7 +96,7 @@ func (o oddities) header() string {
 	return "A-" + strconv.Itoa(o.IntN(9)) + ": b\r\n"
 }
 
-// request is one request, or what somebody took for it.
+// request returns a random HTTP/1 request, which is usually malformed and sometimes only noise.
 func (o oddities) request() string {
 	if o.once(30) {
 		return o.bytes(400)
@@ -121,7 +122,7 @@ func (o oddities) request() string {
 	return text
 }
 
-// answer is what a peer of no good will sends.
+// response returns a random HTTP/1 response of a misbehaving backend.
 func (o oddities) answer() string {
 	if o.once(20) {
 		return o.bytes(500)
@@ -150,7 +151,8 @@ func (o oddities) answer() string {
 	return text + o.of(o.chunked(), o.bytes(3000), "body", "")
 }
 
-// oddPeer answers whatever comes with oddities: before it has read, in the middle of it, or never.
+// startFuzzingBackend starts a backend that sends random responses, and returns its address. It may respond before or while it reads a
+// request, or not at all.
 func oddPeer(t *testing.T, seed uint64) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -182,13 +184,13 @@ func oddPeer(t *testing.T, seed uint64) string {
 func (o oddities) serve(conn net.Conn) {
 	r := bufio.NewReader(conn)
 	for {
-		if !o.once(5) { // else it answers early
+		if !o.once(5) { // otherwise, respond without reading the request
 			if _, err := r.ReadString('\n'); err != nil {
 				return
 			}
 		}
 		if o.once(12) {
-			_ = conn.(*net.TCPConn).SetLinger(0)
+			_ = conn.(*net.TCPConn).SetLinger(0) // makes Close send a TCP reset
 			return
 		}
 		if _, err := io.WriteString(conn, o.answer()); err != nil {
@@ -197,7 +199,7 @@ func (o oddities) serve(conn net.Conn) {
 		switch o.IntN(4) {
 		case 0:
 			_ = conn.(*net.TCPConn).CloseWrite()
-			_, _ = io.Copy(io.Discard, r) // and reads on
+			_, _ = io.Copy(io.Discard, r) // keep reading after the half-close
 			return
 		case 1:
 			return
@@ -208,7 +210,7 @@ func (o oddities) serve(conn net.Conn) {
 	}
 }
 
-// disturb is one connection of a client of no good will.
+// runClientConnection opens one HTTP or HTTPS connection to the gateway, and sends random traffic. It fails only if it cannot connect.
 func (o oddities) disturb(g *gateway) error {
 	address := g.HTTP
 	secure := o.once(3)
@@ -225,12 +227,12 @@ func (o oddities) disturb(g *gateway) error {
 	protocol := ""
 	if secure {
 		if o.once(8) {
-			_, _ = io.WriteString(raw, "\x16\x03\x01"+o.bytes(600))
+			_, _ = io.WriteString(raw, "\x16\x03\x01"+o.bytes(600)) // a TLS record header, followed by noise
 			return nil
 		}
 		client := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: o.of("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.of("h2", "http/1.1")}}) //nolint:gosec // the certificate does not matter here
 		if client.Handshake() != nil {
-			return nil // a machine that is busy; whether the gateway is well is asked elsewhere
+			return nil // the short deadline can expire on a busy machine; the test checks the gateway's health separately
 		}
 		conn, protocol = client, client.ConnectionState().NegotiatedProtocol
 	}
@@ -243,13 +245,15 @@ func (o oddities) disturb(g *gateway) error {
 	for range 1 + o.IntN(4) {
 		text += o.request()
 	}
+	// Send the requests in pieces of random size.
 	for len(text) > 0 {
 		n := 1 + o.IntN(len(text))
 		if _, err := io.WriteString(conn, text[:n]); err != nil {
-			return nil // the gateway may close whenever it has seen enough
+			return nil // the gateway may close the connection at any time
 		}
 		text = text[n:]
 	}
+	// End with a half-close, a TCP reset, or a normal close.
 	switch tcp := raw.(*net.TCPConn); o.IntN(3) {
 	case 0:
 		_ = tcp.CloseWrite()
@@ -260,7 +264,7 @@ func (o oddities) disturb(g *gateway) error {
 	return nil
 }
 
-// frames sends frames of HTTP/2 in any order, some of which are whole requests.
+// sendHTTP2Frames sends a random sequence of HTTP/2 frames, some of which are complete requests.
 func (o oddities) frames(conn net.Conn) {
 	c := &h2{conn: conn, framer: http2.NewFramer(conn, nil)}
 	c.framer.AllowIllegalWrites = true
@@ -288,13 +292,14 @@ func (o oddities) frames(conn net.Conn) {
 		if err != nil {
 			return
 		}
-		id += 2 * o.Uint32N(2)
+		id += 2 * o.Uint32N(2) // stay on this stream, or move to the next
 	}
 }
 
-// TestOddities: clients and a peer at random, which the gateway speaks each of its protocols to, for ten seconds or HEADGATE_HOSTILE,
-// and all the time others are served as if nobody else was there. Whatever came, no worker ended, none of our Lua complained (stop looks for that), and nothing of it
-// is left over: neither connections nor requests in flight. The seed repeats a run, as far as clocks allow.
+// Fuzzing clients talk to the gateway, which forwards to a fuzzing backend over each backend protocol. Normal requests must succeed
+// throughout. No nginx worker may exit, and no request or WebSocket may remain open afterwards. The gateway's cleanup also checks the
+// log for Lua errors.
+// The test runs for ten seconds, or for the duration in HEADGATE_HOSTILE. The same seed repeats a run, except for timing.
 func TestOddities(t *testing.T) {
 	length, seed := 10*time.Second, seed.Of(t)
 	var err error
@@ -305,7 +310,7 @@ func TestOddities(t *testing.T) {
 	}
 	g := start(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", seed%2 == 0))
 	site(t, g)
-	// The backends of the site are strict: what a proxy must not send them is a failure.
+	// The other backends of the test site are strict: they fail the test if the proxy forwards a malformed request.
 	odd := ingress("odd", "odd.test", prefix("/", "odd")) +
 		serviceWith("odd", []string{"max-requests-per-peer: 30", "queue: 10", "eject: off"}, oddPeer(t, seed))
 	for _, protocol := range []string{"GRPC", "GRPCS", "HTTPS", "FCGI"} {

@@ -10,8 +10,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A regex may take its match limit on each request: then that request gets 503 after as many steps, the
-// worker says which host it was, and no other is served something else.
+// A path regex with catastrophic backtracking is stopped by PCRE's match limit. That request gets a 503, and must not fall through to
+// another route. The worker reports the affected host, and other requests are served as usual.
+// In this file, "200 good" means a 200 from the backend named "good".
 func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -42,7 +43,7 @@ func TestCatastrophicRegexes(t *testing.T) {
 	g.awaitWorkerError("host/slow.test: regex")
 }
 
-// TestManySlowRegexes: each pattern stays below the match limit, but together they would hold the worker for seconds.
+// Each of these patterns stays below the match limit, but together they would block the worker for seconds. A time limit must stop them.
 func TestManySlowRegexes(t *testing.T) {
 	g := start(t, "")
 	goodSite(g)
@@ -56,7 +57,7 @@ func TestManySlowRegexes(t *testing.T) {
 	g.Write("slow.yaml", ingress("paths", "paths.test", paths...)+
 		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
 	g.Settle(g.t)
-	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // PCRE2 would see at once that a digit is missing
+	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // without the digits, PCRE2 would reject the path at once
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
 		g.wants(host, long, want)
 		g.wants(host, "/short", "200 good")
@@ -65,8 +66,9 @@ func TestManySlowRegexes(t *testing.T) {
 	g.awaitWorkerError("host/paths.test: regex: the regular expressions took more than")
 }
 
-// TestOneSlowMatch: each of these matches stays below the match limit, and would end without a match after a long time. A request whose
-// match was cut off must get neither the path "/", nor past a ban. Harmless patterns still match long subjects.
+// Lookaheads can make a single match very slow although it stays below the match limit. If the match is aborted, the request must fail
+// closed: it may neither fall back to the path "/" nor skip a snippet's "return 403". Harmless patterns and their capture groups must
+// still work on long paths.
 func TestOneSlowMatch(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")

@@ -12,10 +12,10 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// scrapeBound is what Prometheus waits for a scrape by default: an answer that comes later is none.
+// scrapeTimeout is the default scrape timeout of Prometheus.
 const scrapeBound = 10 * time.Second
 
-// series are the values of one scrape, by name and labels as they are written.
+// metricValues holds the samples of one scrape. The keys include the labels, as in `requests_total{status="200"}`.
 type series map[string]float64
 
 // scrape reads /metrics as Prometheus does.
@@ -40,7 +40,7 @@ func (g *gateway) scrape() (series, error) {
 	return all, nil
 }
 
-// sum adds the series of a family whose labels hold all parts, such as `status="200"`.
+// sum adds up the samples of a metric that have all the given labels, such as `status="200"`.
 func (s series) sum(family string, parts ...string) float64 {
 	total := 0.0
 next:
@@ -58,7 +58,7 @@ next:
 	return total
 }
 
-// back lists the counters of before that are less now, or gone.
+// decreasedCounters describes each headgate counter that has decreased or disappeared since an earlier scrape.
 func (s series) back(before series) []string {
 	var list []string
 	for name, had := range before {
@@ -71,7 +71,7 @@ func (s series) back(before series) []string {
 	return list
 }
 
-// goroutines counts those of the daemon.
+// countGoroutines returns the number of goroutines in the daemon.
 func (g *gateway) goroutines() int {
 	g.t.Helper()
 	var n int
@@ -81,7 +81,7 @@ func (g *gateway) goroutines() int {
 	return n
 }
 
-// profile is one of the daemon's, as text.
+// pprofText returns a pprof profile of the daemon, such as "allocs", in text form.
 func (g *gateway) profile(name string) string {
 	g.t.Helper()
 	client := httpclient.Unix(filepath.Join(g.Dir, "run", "admin", "admin.sock"))

@@ -14,8 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Clients that send a header or a body byte by byte, or never read, hold a connection each and nobody up. How
-// long they may is nginx's business: the timeouts stand in nginx.conf.
+// A thousand clients stall in the middle of a header, a body or a TLS handshake, or send nothing (a Slowloris attack). Other clients
+// must still be served: "200 one" is a 200 from the backend "one". The test does not wait for nginx to disconnect the slow clients. It
+// only checks the timeouts in nginx.conf.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -40,7 +41,7 @@ func TestSlowClients(t *testing.T) {
 		open(g.HTTP, "GET / HTTP/1.1\r\nHost: one.test\r\nX:")
 		open(g.HTTP, "POST / HTTP/1.1\r\nHost: one.test\r\nContent-Length: 1000\r\n\r\nx")
 		open(g.HTTP, "POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: 1000\r\n\r\nx")
-		open(g.HTTPS, "\x16\x03\x01")
+		open(g.HTTPS, "\x16\x03\x01") // the first bytes of a TLS handshake
 		open(g.HTTP, "")
 	}
 	for range 50 {
@@ -53,7 +54,7 @@ func TestSlowClients(t *testing.T) {
 	timeouts(t, g)
 }
 
-// timeouts looks for the directives that end slow clients.
+// checkClientTimeouts checks that nginx.conf sets each client timeout to between 1 and 75 seconds.
 func timeouts(t *testing.T, g *gateway) {
 	t.Helper()
 	conf := g.NginxConf()
@@ -69,6 +70,7 @@ func timeouts(t *testing.T, g *gateway) {
 	}
 }
 
+// An Upgrade request opens a tunnel only if it is valid and is routed to a backend.
 func TestWebSockets(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -77,8 +79,8 @@ func TestWebSockets(t *testing.T) {
 	const key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n"
 	for _, c := range []struct {
 		name, raw string
-		tunnel    bool // the backend gets the rest of the connection
-		want      string
+		tunnel    bool   // whether the upgrade should succeed
+		want      string // the expected status if it should not
 	}{
 		{name: "plain", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n", tunnel: true},
 		{name: "SPDY, as kubectl exec", raw: "POST /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\nContent-Length: 0\r\n\r\n", tunnel: true},
@@ -109,7 +111,8 @@ func TestWebSockets(t *testing.T) {
 			if a.status != 101 {
 				t.Fatalf("got %s, want 101", a)
 			}
-			// What stood behind the request belongs to the tunnel, letter by letter.
+			// Bytes that directly follow the request belong to the tunnel, even if they look like another request. The backend echoes each line
+			// with the prefix "one:".
 			_, early, _ := strings.Cut(c.raw, "\r\n\r\n")
 			if _, err := io.WriteString(conn, "hello\n"); err != nil {
 				t.Fatal(err)

@@ -11,14 +11,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// children are the workers of nginx that live, those on their way out among them.
+// workerPIDs returns the PIDs of all nginx workers, including old workers that are shutting down.
 func (g *gateway) children() []int {
 	g.t.Helper()
 	return product.Children(g.t, g.Status(g.t).Proxy.MasterPID)
 }
 
-// suspend stops a process as a debugger, a frozen cgroup or a host without memory does, and returns once it has stopped.
-// What it gives lets it go on.
+// suspend freezes a process with SIGSTOP, and waits until it has stopped. That simulates a debugger, a frozen cgroup or a host that is
+// out of memory. The returned function resumes the process.
 func (g *gateway) suspend(pid int) (resume func()) {
 	g.t.Helper()
 	product.Must(g.t, syscall.Kill(pid, syscall.SIGSTOP))
@@ -26,14 +26,14 @@ func (g *gateway) suspend(pid int) (resume func()) {
 	g.t.Cleanup(resume)
 	product.Until(g.t, fmt.Sprintf("process %d has stopped", pid), func() bool {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		return err == nil && bytes.Contains(stat, []byte(") T "))
+		return err == nil && bytes.Contains(stat, []byte(") T ")) // process state T means stopped
 	})
 	return resume
 }
 
-// TestStoppedWorkers: while workers do not run, /metrics, the control socket and the commands answer within their time or
-// say what is missing; pushes and reloads go on as long as one worker runs. When all run again nothing is lost: each request
-// was counted once, and no counter ever goes backwards.
+// While nginx workers are frozen, /metrics and the status must still respond in time, and report if the proxy is unreachable. Route
+// updates and reloads must work as long as one worker runs. Once the workers resume, each request must be counted exactly once, and no
+// counter may ever decrease.
 func TestStoppedWorkers(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -58,7 +58,7 @@ func TestStoppedWorkers(t *testing.T) {
 		if err != nil {
 			t.Fatalf("scrape: %v", err)
 		}
-		// A proxy that does not answer has told nothing: what it tells next is compared with what it told last.
+		// While the proxy is unreachable, its counters are missing. So compare only scrapes in which it is up.
 		if now["headgate_proxy_up"] == 1 {
 			if back := now.back(last); len(back) > 0 {
 				t.Errorf("counters go backwards: %q", back)
@@ -76,14 +76,14 @@ func TestStoppedWorkers(t *testing.T) {
 	t.Run("one", func(t *testing.T) {
 		g.t = t
 		resume := g.suspend(workers[0])
-		ask() // right behind what the stopped one has counted and not told yet
+		ask() // the frozen worker may still hold counts that it has not published
 		for range 5 {
 			if now := scrape(); now["headgate_proxy_up"] != 1 || counted(now) > float64(made) {
 				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), made)
 			}
 		}
 		g.Write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
-		// The stopped worker reports no revision, so nothing counts as settled.
+		// Poll instead of calling Settle, which would wait for the frozen worker to confirm the change.
 		product.Until(g.t, "the push is served", func() bool { return g.get("pushed.test", "/") == "200 one" })
 		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "45k")))
 		product.Until(g.t, "the reload is served", func() bool { return g.get("loaded.test", "/") == "200 one" })
@@ -109,13 +109,13 @@ func TestStoppedWorkers(t *testing.T) {
 			resume = append(resume, g.suspend(pid))
 		}
 		waiting := make(chan string, 1)
-		go func() { waiting <- g.get("two.test", "/only") }() // it waits in the backlog
-		// It fails when it comes later than Prometheus waits.
+		go func() { waiting <- g.get("two.test", "/only") }() // waits in the listen backlog
+		// scrape fails the test if it takes longer than the default timeout of Prometheus.
 		now := scrape()
 		if up, told := now["headgate_proxy_up"]; !told || up != 0 {
 			t.Errorf("headgate_proxy_up is %v (%v) while no worker runs", up, told)
 		}
-		product.Until(g.t, "it is told that the proxy does not answer", func() bool { return !g.Status(g.t).Proxy.Reachable })
+		product.Until(g.t, "the status reports the proxy as unreachable", func() bool { return !g.Status(g.t).Proxy.Reachable })
 		for _, f := range resume {
 			f()
 		}

@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// tunnelled is an open WebSocket to the backend "one".
+// echoWebSocket is an open WebSocket to the backend "one", which echoes each line with the prefix "one:".
 type tunnelled struct {
 	net.Conn
 	r *bufio.Reader
@@ -35,7 +35,7 @@ func (g *gateway) tunnel(host string) *tunnelled {
 	return &tunnelled{conn, r}
 }
 
-// says sends a line, which must come back.
+// expectEcho sends a line and checks its echo.
 func (w *tunnelled) says(line string) error {
 	if _, err := io.WriteString(w, line+"\n"); err != nil {
 		return err
@@ -47,9 +47,9 @@ func (w *tunnelled) says(line string) error {
 	return err
 }
 
-// TestStormOfProfiles: Ingresses ask for one profile after the other that nginx.conf does not hold yet, faster than it can be
-// loaded. What comes together is one reload; no request fails; a WebSocket outlives them all; and when that is closed nothing
-// is left of the old workers, neither processes nor memory of the shared dicts.
+// Each new proxy-buffer-size needs a new "profile" (a set of proxy settings in nginx.conf), and so an nginx reload. This test adds
+// profiles faster than nginx can reload. Simultaneous changes must share one reload, no request may fail, and a WebSocket must survive
+// all reloads. Once it is closed, the old workers must exit and leave nothing in nginx's shared memory.
 func TestStormOfProfiles(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -78,6 +78,7 @@ func TestStormOfProfiles(t *testing.T) {
 		g.wants(fmt.Sprintf("storm-%d.test", n), "/", "200 one")
 	}
 
+	// runStorm changes the buffer size of one Ingress repeatedly, and returns the number of reloads.
 	storm := func(from int) int {
 		before, last := reloads(), 0
 		for n := range many {
@@ -104,7 +105,7 @@ func TestStormOfProfiles(t *testing.T) {
 		s, err := g.scrape()
 		product.Must(t, err)
 		all := map[string]float64{}
-		for _, dict := range []string{"meta", "peers", "clients"} { // those of metrics remember each host for minutes
+		for _, dict := range []string{"meta", "peers", "clients"} { // not the metrics dicts, which keep each host for minutes
 			all[dict] = s.sum("headgate_proxy_dict_free_bytes", `dict="`+dict+`"`)
 		}
 		return all
@@ -126,7 +127,7 @@ func TestStormOfProfiles(t *testing.T) {
 	})
 	product.Eventually(g.t, func() error {
 		for dict, now := range free() {
-			// A dict counts free pages. One entry of a new size, such as the mark of a used upstream, takes a whole page.
+			// Allow one page of difference. A shared dict reports only free pages, and the first entry of a new size takes a whole page.
 			if now < room[dict]-float64(os.Getpagesize()) {
 				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, now, room[dict])
 			}

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// directive is one directive of nginx.conf. A block of Lua is one argument.
+// directive is a parsed directive of nginx.conf. A block of Lua code counts as one argument.
+// The injection tests parse the generated nginx.conf to check that hostile input has added no directive or argument.
 type directive struct {
 	name  string
 	args  []string
@@ -15,8 +16,7 @@ type directive struct {
 	line  int
 }
 
-// tokens takes nginx.conf apart as nginx does (ngx_conf_read_token), but for what headgate never writes: anything
-// doubtful is an error.
+// confParser parses nginx.conf like nginx's ngx_conf_read_token, but more strictly: it rejects syntax that headgate never generates.
 type tokens struct {
 	text string
 	at   int
@@ -32,11 +32,11 @@ func parseConf(text string) ([]directive, error) {
 	return list, nil
 }
 
-// block reads directives up to the brace that closes it, or to the end of the file.
+// readBlock reads directives up to the closing brace if nested is true, and otherwise up to the end of the file.
 func (t *tokens) block(inner bool) ([]directive, error) {
 	var list []directive
 	for {
-		word, quoted, err := t.word()
+		word, quoted, err := t.nextToken()
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +65,7 @@ func (t *tokens) block(inner bool) ([]directive, error) {
 func (t *tokens) directive(name string) (directive, error) {
 	d := directive{name: name, line: t.line}
 	for {
-		word, quoted, err := t.word()
+		word, quoted, err := t.nextToken()
 		switch {
 		case err != nil:
 			return d, err
@@ -91,11 +91,11 @@ func (t *tokens) directive(name string) (directive, error) {
 	}
 }
 
-// pairs reads the body of a map: its first words are data, and may be quoted.
+// readMapEntries reads the body of a map or geo block. Unlike directive names, its keys may be quoted.
 func (t *tokens) pairs() ([]directive, error) {
 	var list []directive
 	for {
-		word, quoted, err := t.word()
+		word, quoted, err := t.nextToken()
 		if err != nil {
 			return nil, err
 		}
@@ -110,8 +110,8 @@ func (t *tokens) pairs() ([]directive, error) {
 	}
 }
 
-// word gives a word, a quoted string, or one of ; { }; "" at the end.
-func (t *tokens) word() (word string, quoted bool, err error) {
+// nextToken returns a word, a quoted string, or one of ";", "{" and "}". At the end of the file, it returns an unquoted "".
+func (t *tokens) nextToken() (word string, quoted bool, err error) {
 	for t.at < len(t.text) {
 		c := t.text[t.at]
 		switch c {
@@ -147,7 +147,7 @@ func (t *tokens) quoted(mark byte) (string, bool, error) {
 		case '\\':
 			i++
 			if i < len(t.text) && !strings.ContainsRune("\"'\\", rune(t.text[i])) {
-				b.WriteByte('\\') // nginx takes it away before these three, and leaves it before most others
+				b.WriteByte('\\') // nginx drops the backslash before a quote or a backslash, but keeps it before most other bytes
 			}
 			if i < len(t.text) {
 				b.WriteByte(t.text[i])
@@ -182,7 +182,8 @@ func (t *tokens) bare() (string, bool, error) {
 	return t.text[start:], false, nil
 }
 
-// lua reads a block of Lua to its closing brace; the brace that opens it is read already.
+// readLuaBlock reads Lua code from after its opening brace to its closing brace. It rejects comments, escapes, and strings that are
+// not double-quoted, because they could hide a brace.
 func (t *tokens) lua() (string, error) {
 	start, depth := t.at, 1
 	for ; t.at < len(t.text); t.at++ {
@@ -211,15 +212,16 @@ func (t *tokens) lua() (string, error) {
 	return "", fmt.Errorf("a block of Lua has no end")
 }
 
-// directiveNames are those that headgate writes, by context. A new one belongs here once somebody has looked at
-// where its values come from.
+// allowedDirectives lists the directives that headgate generates, by enclosing block. Before you add one, check that users cannot
+// inject anything through its arguments.
 func directiveNames() map[string][]string {
 	profile := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
-	profile = append(profile, "modsecurity", "modsecurity_rules", "error_log") // constants, and a path of the layout
-	// What snippets tune: numbers, flags and variables.
+	// only constants and a path from the host's configuration
+	profile = append(profile, "modsecurity", "modsecurity_rules", "error_log")
+	// Settings from snippet annotations. Their arguments are numbers, flags and variables.
 	profile = append(profile, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified", "client_body_timeout", "send_timeout",
 		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied", "brotli")
-	// Steps and error pages; the only values are statuses.
+	// Lua filters and error pages. The only variable arguments are status codes.
 	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	// The response cache: constants and variables.
@@ -257,7 +259,7 @@ func directiveNames() map[string][]string {
 	}
 }
 
-// unexpected lists the directives that stand where headgate writes none, and the arguments that hold a mark.
+// findInjections describes each directive that is not allowed in its block, and each argument that contains mark.
 func unexpected(list []directive, context, mark string) []string {
 	var found []string
 	names := directiveNames()[context]
@@ -283,7 +285,8 @@ func unexpected(list []directive, context, mark string) []string {
 	return found
 }
 
-// checkConf says what is wrong with the text of an nginx.conf that hostile strings had a part in; each holds mark.
+// checkConf returns an error if an nginx.conf does not parse, has a directive that is not allowed, or contains mark. mark is a word
+// that occurs in all hostile input.
 func checkConf(text, mark string) error {
 	list, err := parseConf(text)
 	if err != nil {
@@ -298,7 +301,7 @@ func checkConf(text, mark string) error {
 	return nil
 }
 
-// The tokenizer finds what it is there to find.
+// checkConf must accept a harmless file, and detect each kind of injection.
 func TestTokenizer(t *testing.T) {
 	t.Parallel()
 	const good = "events { worker_connections 1; }\nhttp { server { listen 1; location / { return 200 \"a\\\"b;}\"; } } }\n"

@@ -18,12 +18,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// recorded is the ratio of headgate as packaged to static nginx with Debian 12's nginx. Lower it after an improvement: the test
-// prints the ratio with -v.
+// baselineRatio is the instructions per request of headgate, as packaged, divided by those of a statically configured nginx. It was
+// measured with Debian 12's nginx. Lower it after an improvement; the test prints the current ratio with -v.
 const recorded = 1.062
 
-// builds has the ratio of each known build of nginx, in units of recorded. It differs with the compiler, LuaJIT and OpenSSL, from
-// which static nginx takes its request IDs.
+// buildFactors scales baselineRatio for each known build of nginx. The ratio depends on the compiler, on LuaJIT, and on OpenSSL, which
+// generates the request IDs of the static nginx.
 var builds = map[string]float64{
 	"nginx/1.22.1, OpenSSL 3.0, amd64":       1,
 	"nginx/1.26.3, OpenSSL 3.5, amd64":       1.068, // Debian 13
@@ -32,8 +32,8 @@ var builds = map[string]float64{
 
 const (
 	growth = 1.03
-	// LuaJIT seeds its hashes and its compiler at random, so most starts are within 1 % of each other, and a rare one is 3 % dearer.
-	// Growth shows in every start, so the test ends with the first that is within the limit.
+	// LuaJIT seeds its hashes and its compiler at random. Most runs are within 1% of each other, but a rare run costs 3% more.
+	// A real regression shows in every run, so the test passes as soon as one run is within the limit.
 	starts = 5
 )
 
@@ -54,7 +54,7 @@ func TestAPlainRequestDoesNotGrow(t *testing.T) {
 		c := count(t, bench)
 		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
 		if !known {
-			t.Skipf("no ratio is recorded for %q; add it to builds", build)
+			t.Skipf("no ratio is recorded for %q; add it to buildFactors", build)
 		}
 		if c.Ratio <= recorded*factor*growth {
 			return
@@ -64,7 +64,7 @@ func TestAPlainRequestDoesNotGrow(t *testing.T) {
 		"bin/bench-cpu -only instructions_1 -keep FOLDER writes profiles for callgrind_annotate", recorded*factor, starts)
 }
 
-// buildOf names the proxy under test, and the series of its OpenSSL.
+// describeNginxBuild returns the key of the nginx under test in buildFactors.
 func buildOf(t *testing.T) string {
 	t.Helper()
 	out := string(run(t, product.Proxy(), "-V"))
@@ -79,6 +79,7 @@ func buildOf(t *testing.T) string {
 	return fmt.Sprintf("%s, OpenSSL %d.%d, %s", version, major, minor, runtime.GOARCH)
 }
 
+// counts holds the instructions per request of the static nginx (Base) and of headgate (Candidate).
 type counts struct{ Base, Candidate, Ratio float64 }
 
 func count(t *testing.T, bench string) counts {

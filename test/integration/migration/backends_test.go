@@ -27,10 +27,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// podAddress is for backends that an API server knows, because it refuses endpoints on loopback.
+// podAddress is the backends' IP address in tests with a real API server, which rejects loopback endpoints.
 const podAddress = "192.0.2.77"
 
-// service is a Service whose ports all lead to one echo.
+// echoService is a Service whose ports all point to one echo server. The migration tests convert another gateway's configuration, and
+// then send requests through headgate to these backends.
 type service struct {
 	*corev1.Service
 	echo netip.AddrPort
@@ -38,12 +39,14 @@ type service struct {
 
 func (s service) key() snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
 
+// These patterns find references to Services in JSON. Both capture the name, the namespace and the port.
 var (
 	backendRef = regexp.MustCompile(`"name":"([\w-]+)",(?:"namespace":"([\w-]+)",)?"port":(\d+)`)
 	serviceURL = regexp.MustCompile(`://([\w-]+)\.([\w-]+)\.svc[\w.]*(?::(\d+))?`)
 )
 
-// servicesOf starts the backends that the output names. A Service of the input keeps its ports.
+// startServices starts an echo server on podIP for each Service that the test case defines or that the converted objects (output)
+// reference. A defined Service keeps its ports. Other Services get the ports that are referenced.
 func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (all []service) {
 	written, made := map[snapshot.Key]*corev1.Service{}, map[snapshot.Key]*corev1.Service{}
 	for _, o := range slices.Concat(c.input, output) {
@@ -59,7 +62,7 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 		}
 		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1), serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
 			key := snapshot.Key{Namespace: cmp.Or(ref[2], o.Key.Namespace), Name: ref[1]}
-			if key.Name == framework.ClosedPolicy { // a closed route for streams names it
+			if key.Name == framework.ClosedPolicy { // TCP, UDP and TLS routes reference this missing Service in order to fail closed
 				continue
 			}
 			number, _ := strconv.Atoi(cmp.Or(ref[3], "80"))
@@ -74,7 +77,7 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 		}
 	}
 	for _, o := range output {
-		if o.Kind == "Service" { // it has its endpoints
+		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints
 			delete(made, o.Key)
 			delete(written, o.Key)
 		}
@@ -91,7 +94,7 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 	return all
 }
 
-// manifests returns the Service and its EndpointSlice. change may be nil.
+// manifests returns the Service and its EndpointSlice. change, which may be nil, holds the edits that the converter asks for.
 func (s service) manifests(t *testing.T, change *framework.ServiceChange) string {
 	own, change := s.DeepCopy(), cmp.Or(change, &framework.ServiceChange{})
 	own.APIVersion, own.Kind = "v1", "Service"
@@ -113,11 +116,11 @@ func (s service) manifests(t *testing.T, change *framework.ServiceChange) string
 	return document(t, own) + document(t, slice)
 }
 
-// startEcho starts a backend that reports each request in the headers of its answer. On one port it speaks HTTP/1 and HTTP/2, with
-// and without TLS, and answers datagrams with its name. Its certificate has the common name backend-NAME, and is valid for its
-// names in the cluster and for *.backend.test. It has the keys of the tokens at /jwks.json, and is an OpenID provider as far as discovery goes.
-// The header "Answer-NAME: 403" of a
-// request chooses the status, which makes it a server for external authorization.
+// startEcho starts a backend that describes each request in the Echo-* headers of its response.
+//   - On one port, it serves HTTP/1 and HTTP/2, with and without TLS. It replies to UDP datagrams with its name.
+//   - Its certificate has the common name backend-NAME, and is valid for the Service's DNS names and *.backend.test.
+//   - It serves the public key of the test's JWTs at /jwks.json, and an OpenID discovery document.
+//   - A request header such as "Answer-NAME: 403" sets the status, so it can act as an external authorization server.
 func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	var listener net.Listener
 	var datagrams net.PacketConn
@@ -187,7 +190,8 @@ type eitherListener struct {
 	closed chan struct{}
 }
 
-// listenToEither waits for the first byte of each connection by itself, because proxies open spare ones.
+// newOptionalTLSListener detects TLS by the first byte of each connection. It waits for that byte in a separate goroutine, because
+// proxies open spare connections that stay idle.
 func listenToEither(inner net.Listener, config *tls.Config) net.Listener {
 	const handshake = 0x16
 	l := eitherListener{inner, make(chan net.Conn), make(chan struct{})}

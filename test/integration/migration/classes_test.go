@@ -10,8 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestTheMoveOfTwoControllers moves an internal and a public ingress-nginx to one edge host. Both serve the same 60 host names from
-// different pods, so the clients notice any response that comes from the other class.
+// This test migrates an internal and a public ingress-nginx controller, each with its own IngressClass, to one headgate host under
+// load. Both serve the same 60 hostnames from different pods, so the clients notice any response from the wrong class.
 func TestTheMoveOfTwoControllers(t *testing.T) {
 	external := class{name: "external", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
 	internal := class{name: "internal", prefix: "internal-", oldAddress: "192.0.2.51", newAddress: "192.0.2.11", podNetwork: 2}
@@ -27,6 +27,7 @@ func TestTheMoveOfTwoControllers(t *testing.T) {
 		loads = append(loads, startClients(t, c))
 	}
 
+	// Convert the configuration, install headgate, and compare it with each old gateway. "alike" means that they behave the same.
 	report := r.headgate(0, "migrate", "ingress-nginx", "--kubeconfig", r.cluster.KubeconfigPath,
 		"--class-address", "external="+external.newAddress, "--class-address", "internal="+internal.newAddress)
 	r.expect(report, "120 Ingresses: 120 alike")
@@ -35,6 +36,7 @@ func TestTheMoveOfTwoControllers(t *testing.T) {
 		r.expect(r.headgate(0, "compare", "--old", c.oldAddress, "--new", c.newAddress, "--class", c.name), "280: 280 alike, 0 different")
 	}
 
+	// Let headgate write the status of the Ingresses. Then move each class's clients over, and stop its old gateway.
 	r.setStatus("false", "true")
 	r.restart()
 	for i, load := range loads {
@@ -44,7 +46,7 @@ func TestTheMoveOfTwoControllers(t *testing.T) {
 		})
 		load.moveTo(t, c.newAddress)
 		olds[i].stop()
-		load.moveTo(t, c.newAddress)
+		load.moveTo(t, c.newAddress) // waits for more requests, now without the old gateway
 	}
 
 	// An internal Ingress that is created after the move stays internal.

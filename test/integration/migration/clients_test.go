@@ -13,13 +13,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// visit is a request of the clients, and the response that they expect.
+// visit is a URL that the simulated clients request. The embedded value holds the expected status and pod name.
 type visit struct {
 	url string
 	kind
 }
 
-// siteVisits has one request for each Ingress of the site.
+// siteVisits returns one visit for each Ingress of the test cluster.
 func siteVisits() (visits []visit) {
 	for i := range ofEachKind {
 		for _, k := range kinds {
@@ -29,17 +29,18 @@ func siteVisits() (visits []visit) {
 	return visits
 }
 
-// clients make all visits in turn, over kept connections to the address that DNS gives them.
+// clients generates load while a test migrates from an old gateway to headgate. It repeats its visits over keepalive connections, and
+// records every failure. Like real clients, it follows a (simulated) DNS record from the old address to the new one.
 type clients struct {
 	class  class
 	visits []visit
 	stop   func()
 
-	mu       sync.Mutex // guards what follows
-	dns      string
+	mu       sync.Mutex // guards the fields below
+	dns      string     // the gateway address that new requests use
 	sent     int
-	answered map[string]int // by address
-	open     map[string]int // likewise
+	answered map[string]int // finished requests by gateway address
+	open     map[string]int // unfinished requests by gateway address
 	failures []string
 }
 
@@ -56,7 +57,7 @@ func startVisits(t *testing.T, of class, visits []visit) *clients {
 		group.Go(func() {
 			for ctx.Err() == nil {
 				c.ask(transports)
-				time.Sleep(20 * time.Millisecond) // 200 requests a second leave the CPU to other tests
+				time.Sleep(20 * time.Millisecond) // at most 200 requests per second in total, to leave CPU time for other tests
 			}
 		})
 	}
@@ -78,7 +79,7 @@ func (c *clients) ask(transports map[string]*http.Transport) {
 	c.open[address]++
 	c.mu.Unlock()
 	v := c.visits[n%len(c.visits)]
-	v.name = c.class.prefix + v.name // the pod of this class must answer
+	v.name = c.class.prefix + v.name // the response must come from a pod of this IngressClass
 	err := get(transports[address], v.url, v.kind)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,6 +90,7 @@ func (c *clients) ask(transports map[string]*http.Transport) {
 	}
 }
 
+// checkResponse requests a URL, and checks the status, the pod's name at the start of the body, and the TLS certificate.
 func get(transport *http.Transport, url string, k kind) error {
 	response := httpclient.Client{}.Do(context.Background(), httpclient.Request{URL: url, Via: transport})
 	switch {
@@ -102,7 +104,8 @@ func get(transport *http.Transport, url string, k kind) error {
 	return nil
 }
 
-// moveTo changes DNS, and waits until the clients have made each visit there twice, and have no request open elsewhere.
+// switchDNSTo sends new requests to the address. It waits until each visit has been made there twice, and no request is in flight at
+// the other address.
 func (c *clients) moveTo(t *testing.T, address string) {
 	t.Helper()
 	c.mu.Lock()

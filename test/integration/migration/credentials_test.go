@@ -18,13 +18,15 @@ import (
 
 var authorities sync.Map
 
-// authority returns the same one for the same name.
+// authority returns the test CA with this name, and creates it on first use. The private keys of some CAs also sign JWTs.
 func authority(t *testing.T, name string) *tls.Certificate {
 	c, _ := authorities.LoadOrStore(name, product.Issue(t, nil, name))
 	return c.(*tls.Certificate)
 }
 
-// certificates returns the manifests for that part of a case.
+// certificateManifests generates the certificates that a test case lists, one per line:
+//   - "[NAMESPACE/]NAME HOST..." becomes a TLS Secret for these hosts, issued by the CA "servers".
+//   - "[NAMESPACE/]NAME" becomes a Secret and a ConfigMap that hold the CA of that name as ca.crt.
 func certificates(t *testing.T, lines string) (manifests string) {
 	for line := range strings.Lines(lines) {
 		w := strings.Fields(line)
@@ -47,7 +49,7 @@ func certificates(t *testing.T, lines string) (manifests string) {
 	return manifests
 }
 
-// keySet returns the public key of the tokens, as a JWK Set.
+// keySet returns a JWK Set with the public key that verifies the test's JWTs.
 func keySet(t *testing.T) string {
 	key := jose.JSONWebKey{Key: authority(t, "jwt").PrivateKey.(*ecdsa.PrivateKey).Public(), KeyID: "one", Algorithm: "ES256", Use: "sig"}
 	text, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{key}})
@@ -57,7 +59,8 @@ func keySet(t *testing.T) string {
 
 var claims = regexp.MustCompile(`\b(jwt|forged)(\{.*\})`)
 
-// withTokens signs the claims in a text. Unless they say otherwise, a token is for ann, and valid for an hour.
+// expandTokens replaces each placeholder such as jwt{"aud":"shop"} with a signed JWT that has these claims. forged{...} is signed with
+// a key that is not in keySet. By default, a token has the subject "ann" and is valid for an hour.
 func withTokens(t *testing.T, text string) string {
 	return claims.ReplaceAllStringFunc(text, func(found string) string {
 		parts, all := claims.FindStringSubmatch(found), framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}

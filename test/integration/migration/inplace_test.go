@@ -20,8 +20,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestTheMoveInPlace moves the charts of testdata/charts from Traefik to headgate under load. A plain nginx stands in for Traefik, and
-// Go's templates for Helm. `make test-traefik` runs the same move with the real programs.
+// TestTheMoveInPlace migrates the Helm charts in testdata/charts from Traefik to headgate under load. "In place" means that headgate
+// serves the charts' existing Ingresses instead of converted copies, so later chart upgrades still take effect.
+// A plain nginx stands in for Traefik, and Go's templates for Helm. `make test-traefik` runs the same steps with the real programs.
 func TestTheMoveInPlace(t *testing.T) {
 	m := prepareMoveInPlace(t)
 	m.upgrade = func(chart string, values map[string]string) { m.cluster.Apply(t, render(t, chart, values)) }
@@ -30,7 +31,7 @@ func TestTheMoveInPlace(t *testing.T) {
 	m.move()
 }
 
-// moveInPlace is a cluster with Traefik's objects and our charts.
+// inPlaceMigration is the test's environment: a cluster with Traefik's objects and the test charts, and a headgate host.
 type moveInPlace struct {
 	*operator
 	certificate *tls.Certificate
@@ -76,7 +77,7 @@ func (m *moveInPlace) installCharts() {
 	}
 }
 
-// render does what `helm template` does, for charts that use only values.
+// renderChart imitates `helm template`, for charts that use nothing but .Values.
 func render(t *testing.T, chart string, overrides map[string]string) string {
 	dir := filepath.Join("testdata/charts", chart)
 	var values map[string]string
@@ -92,7 +93,7 @@ func render(t *testing.T, chart string, overrides map[string]string) string {
 	return manifests.String()
 }
 
-// standIn returns the server blocks with which nginx answers as Traefik does for the charts.
+// fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would.
 func (m *moveInPlace) standIn() site {
 	s := site{class: traefikClass, certificate: m.certificate}
 	for host, location := range map[string]string{
@@ -110,7 +111,7 @@ func (m *moveInPlace) standIn() site {
 
 var traefikClass = class{name: "traefik", oldAddress: oldAddress, newAddress: newAddress}
 
-// The requests of the clients. The body of a response begins with the name in kind.
+// chartVisits are the clients' requests. name is the expected start of the response body, in which a pod echoes "POD HOST PATH".
 var chartVisits = []visit{
 	{"http://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200}},
 	{"https://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200, tls: true}},
@@ -120,7 +121,7 @@ var chartVisits = []visit{
 
 var refusedWiki = visit{"https://wiki.example.test/", kind{status: 403, tls: true}}
 
-// move follows docs/howto/from-other-gateways.md, and then upgrades two charts.
+// runMigration follows docs/howto/from-other-gateways.md, and then upgrades two charts.
 func (m *moveInPlace) move() {
 	t := m.t
 	m.setPublished("shop", oldAddress)
@@ -128,9 +129,9 @@ func (m *moveInPlace) move() {
 	load := startVisits(t, traefikClass, append(slices.Clone(chartVisits), refusedWiki))
 	load.moveTo(t, oldAddress)
 
-	// The exit code is 1, because the copies of the chart api's Ingress and IngressRoute will not follow that chart.
+	// migrate exits with 1, because it has to copy the Ingress and IngressRoute of the chart "api". Upgrades will not update those copies.
 	m.expect(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
-	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // it has the namespace of the new Gateway
+	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // creates the namespace of the new Gateway
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/objects.yaml")))
 	m.install(newAddress)
 	m.expect(m.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "traefik"), " alike, 0 different")
@@ -147,7 +148,7 @@ func (m *moveInPlace) move() {
 	load.moveTo(t, newAddress)
 	load.finish(t)
 
-	// A chart that changes its access rules fails closed, until the mapping is confirmed.
+	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again.
 	m.upgrade("wiki", map[string]string{"office": "192.0.2.0/24"})
 	m.await(visit{refusedWiki.url, kind{status: 503}})
 	m.takeOver()
@@ -159,6 +160,7 @@ func (m *moveInPlace) migrate(exitCode int, flags ...string) string {
 	return m.headgate(exitCode, append(args, flags...)...)
 }
 
+// takeOver reruns the migration with --take-over, so that headgate also writes the status of the Ingresses, and applies the result.
 func (m *moveInPlace) takeOver() {
 	m.migrate(1, "--take-over", "--force")
 	m.cluster.Apply(m.t, product.Read(m.t, m.edge.Path("headgate-migration/objects.yaml")))

@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestTheMoveInPlaceFromTheRealTraefik is TestTheMoveInPlace with the real Traefik and the real Helm.
+// This test migrates Helm charts from Traefik to headgate under load, like TestTheMoveInPlace, but with the real Traefik and Helm. The
+// migration is "in place": headgate serves the charts' existing Ingresses.
 func TestTheMoveInPlaceFromTheRealTraefik(t *testing.T) {
 	m := prepareMoveInPlace(t)
 	m.upgrade = func(chart string, values map[string]string) {
@@ -41,7 +42,7 @@ func (m *moveInPlace) helm(args ...string) {
 	}
 }
 
-// startRealTraefik runs Traefik with the arguments of its Deployment, and waits until it gives the expected responses.
+// startRealTraefik runs Traefik with the arguments from its Deployment, and waits until each visit gets its expected response.
 func (m *moveInPlace) startRealTraefik(visits []visit) {
 	t := m.t
 	deployment, err := m.cluster.Client.AppsV1().Deployments("shop").Get(t.Context(), "traefik", metav1.GetOptions{})
@@ -70,8 +71,9 @@ func (m *moveInPlace) startRealTraefik(visits []visit) {
 	}
 }
 
-// TestLaterEditsBesideTheRealTraefik shows that headgate serves nothing that Traefik refuses after an edit.
+// Traefik's objects are edited after the migration, while both gateways run. headgate must not serve a request that Traefik rejects.
 func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
+	// exitCode is the expected exit code of `headgate migrate`, and arguments are extra flags for Traefik.
 	run := func(name string, exitCode int, edits []laterEdit, arguments ...string) {
 		t.Run(name, func(t *testing.T) {
 			m := prepareMoveInPlace(t)
@@ -86,6 +88,8 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 	run("routes", 0, editsOfRoutes())
 
 	wiki := traefikIngress("wiki", "wiki")
+	// Columns of a laterEdit: the objects that exist during the migration, the objects applied afterwards, the objects deleted
+	// afterwards, the request, Traefik's status and headgate's status. Status 0 means a failed TLS handshake.
 	run("login on the entry point", 0, []laterEdit{
 		{"", traefikIngress("new", "new"), "", "new/", 401, 401},
 		{wiki, traefikIngress("renamed", "wiki"), wiki, "wiki/", 401, 401},
