@@ -445,6 +445,7 @@ func (f *Flows) run(i int, conn net.Conn) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.dead = append(f.dead, err.Error())
+			f.asked[i] = time.Time{} // a broken connection must not also count as alive
 			return
 		}
 		f.mu.Lock()
