@@ -10,26 +10,27 @@ import (
 	"testing"
 )
 
-// roundTrip is an http.RoundTripper.
+// roundTrip adapts a function to http.RoundTripper.
 type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// breaking is a body that ends with an error.
+// errorBody is a response body whose Read returns err. io.EOF simulates a normal end.
 type breaking struct{ err error }
 
 func (b breaking) Read([]byte) (int, error) { return 0, b.err }
 func (breaking) Close() error               { return nil }
 
+// Each case sends one request to a fake API server through the health monitor's transport, and checks which connection fault is recorded.
 func TestSignsOfTrouble(t *testing.T) {
 	const list, watch = "/apis/networking.k8s.io/v1/ingresses", "/apis/networking.k8s.io/v1/ingresses?watch=true"
 	for _, c := range []struct {
 		name, url string
-		unsettled bool
+		unsettled bool // the initial lists have not finished yet
 		status    int
 		err       error
 		body      error
-		want      string
+		want      string // the fault, or "" for none
 	}{
 		{name: "a watch", url: watch, status: 200, body: io.EOF},
 		{name: "the first list", url: list, unsettled: true, status: 200, body: io.EOF},
@@ -61,7 +62,7 @@ func TestSignsOfTrouble(t *testing.T) {
 				_ = response.Body.Close()
 			}
 			if strings.Join(got, ", ") != c.want {
-				t.Errorf("marked %q, want %q", got, c.want)
+				t.Errorf("recorded the faults %q, want %q", got, c.want)
 			}
 		})
 	}

@@ -16,13 +16,13 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// jwt makes a token whose signature nobody checks.
+// jwt returns a token with the given claims, an empty header and a dummy signature.
 func jwt(claims string) string {
 	return "e30." + base64.RawURLEncoding.EncodeToString([]byte(claims)) + ".c2ln"
 }
 
 func TestTokenLifetime(t *testing.T) {
-	for token, want := range map[string]int64{ // 0: no expiry
+	for token, want := range map[string]int64{ // the expiry in Unix seconds, or 0 for none
 		jwt(`{"exp":1795932000,"sub":"system:serviceaccount:a:b"}`): 1795932000,
 
 		jwt(`{"exp":1795932000.5}`): 1795932000,
@@ -53,6 +53,8 @@ func FuzzTokenLifetime(f *testing.F) {
 	})
 }
 
+// A kubeconfig's token or client certificate counts as expiring in its last 30 days. A token in a file, which another program may
+// renew, must also be in the last tenth of its lifetime.
 func TestWhichCredentialIsExpiring(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Unix(1795932000, 0)

@@ -6,11 +6,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Another product's policy, here an Istio AuthorizationPolicy, may restrict access to a route. So routes must stay out of the snapshot
+// while the list of such policies is pending or failing. They are released if the kind is not installed, or if RBAC forbids reading
+// it.
 func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 	kind, _ := snapshot.ForeignKind("security.istio.io/v1", "AuthorizationPolicy")
 	exists := func(snapshot.Key) bool { return true }
 	for name, c := range map[string]struct {
-		then   []snapshot.Cause
+		then   []snapshot.Cause // the outcomes of successive attempts to list the policies
 		served bool
 	}{
 		"not listed yet":         {nil, false},

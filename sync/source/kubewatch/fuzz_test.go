@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// FuzzKubeconfig: any kubeconfig can be used or is refused with words; none is a panic.
+// FuzzKubeconfig checks that loading any file either yields a server or returns an error that mentions the kubeconfig, and never panics.
 func FuzzKubeconfig(f *testing.F) {
 	for _, text := range []string{
 		"apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts: [{name: a, context: {cluster: c, user: u}}]\nclusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\nusers: [{name: u, user: {token: x}}]\n",

@@ -39,8 +39,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestTablesEqualASort: whatever happens to objects, the list is the sorted set of what is there, and a list
-// that was handed out does not change.
+// After random puts and removes, the snapshot must hold exactly the remaining objects, sorted. An earlier snapshot must not change.
 func TestTablesEqualASort(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := newTables()
@@ -70,7 +69,7 @@ func TestTablesEqualASort(t *testing.T) {
 		}
 		for _, o := range got {
 			if model[o.Key] != o {
-				t.Fatalf("%s is another one", o.Key)
+				t.Fatalf("%s is not the object that was stored last", o.Key)
 			}
 		}
 		if !slices.Equal(handed, copied) {
@@ -83,6 +82,7 @@ func meta(name, uid, version string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(uid), ResourceVersion: version}
 }
 
+// convert passes a Kubernetes object through the cache, as an informer does, and returns the trimmed copy.
 func convert(t *testing.T, m *memo, in any) *held {
 	t.Helper()
 	kind, _ := snapshot.KindNamed(reflect.TypeOf(in).Elem().Name())
@@ -100,15 +100,15 @@ func TestTheMemoKeepsPointers(t *testing.T) {
 		t.Error("the same version must give the same copy")
 	}
 	if out, _ := m.transform(snapshot.Kind{})(first); out != first {
-		t.Error("what was converted must pass")
+		t.Error("an object that is already converted must be returned unchanged")
 	}
 	newer := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "6")})
 	other := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u2", "6")})
 	if newer == first || other == newer {
-		t.Error("another version, or another object of that name, is another copy")
+		t.Error("a different version or UID must give a new copy")
 	}
 	if sameName := convert(t, m, &networkingv1.Ingress{ObjectMeta: meta("web", "u2", "6")}); sameName == other {
-		t.Error("another kind is another object")
+		t.Error("an object of another kind with the same name must give a new copy")
 	}
 	m.drop(newer)
 	if convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u2", "6")}) != other {
@@ -116,9 +116,9 @@ func TestTheMemoKeepsPointers(t *testing.T) {
 	}
 	m.keep(func(identity) bool { return false })
 	if len(m.known) != 0 {
-		t.Errorf("%d left", len(m.known))
+		t.Errorf("%d objects are left in the cache, want 0", len(m.known))
 	}
-	// The informer reads keys and versions from what is held.
+	// The informer must be able to read the key and the version from the trimmed copy.
 	key, err := cache.MetaNamespaceKeyFunc(other)
 	if err != nil || key != "shop/web" || other.GetObjectMeta().GetResourceVersion() != "6" {
 		t.Errorf("key %q, %v", key, err)
@@ -145,7 +145,7 @@ func TestTheHandler(t *testing.T) {
 	before := tables.snapshot()
 	h.OnUpdate(web, web)
 	if count != 2 || tables.snapshot() != before {
-		t.Error("a relist that brings the same is no change")
+		t.Error("relisting an unchanged object must not count as a change")
 	}
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/web", Obj: web})
 	if got := names(); !slices.Equal(got, []string{"api"}) || count != 3 {
@@ -158,7 +158,7 @@ func TestTheHandler(t *testing.T) {
 	h.OnDelete("nonsense")
 	h.OnAdd("nonsense", false)
 	if count != 4 || tables.size() != 0 {
-		t.Error("nonsense must not count")
+		t.Error("events with an unexpected type must be ignored")
 	}
 }
 
@@ -184,7 +184,7 @@ func TestSlicesWithoutAddressesAreTold(t *testing.T) {
 func TestReadOf(t *testing.T) {
 	for _, c := range []struct {
 		method, url string
-		want        read
+		want        read // verb, group, resource, namespace
 		ok          bool
 	}{
 		{"GET", "/api/v1/services", read{"list", "", "services", ""}, true},
@@ -216,6 +216,7 @@ func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
 		var log bytes.Buffer
 		h := newHealth(slog.New(slog.NewTextHandler(&log, nil)), "/etc/kubeconfig")
 		began := time.Now()
+		// recordPolls simulates one health check per second. nil is a success.
 		steps := func(errs ...error) {
 			for _, err := range errs {
 				<-time.After(time.Second)
@@ -231,11 +232,11 @@ func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
 		healthySince := time.Now()
 		steps(nil, refused, nil)
 		if c := h.condition(); !c.Healthy || !c.Since.Equal(healthySince) || c.LastError != "" {
-			t.Errorf("one failure is no outage: %+v", c)
+			t.Errorf("one failure must not count as an outage: %+v", c)
 		}
 		steps(refused, refused)
 		if c := h.condition(); c.Healthy || !c.Since.Equal(time.Now()) {
-			t.Errorf("two are: %+v", c)
+			t.Errorf("two failures in a row must count as an outage: %+v", c)
 		}
 		steps(refused, nil)
 		for _, line := range []string{"retrying", "what was read last stays"} {
@@ -244,7 +245,7 @@ func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
 			}
 		}
 		if n := strings.Count(log.String(), "the API server answers"); n != 2 {
-			t.Errorf("that it answers was logged %d times", n)
+			t.Errorf("the recovery was logged %d times, want 2", n)
 		}
 	})
 }
@@ -272,6 +273,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
+// A successful watch clears the denied list of the same resource too. Success in one namespace does not clear a cluster-wide denial.
 func TestRefusalsComeAndGo(t *testing.T) {
 	h := newHealth(slog.New(slog.DiscardHandler), "")
 	ask := func(url string, status int) {
@@ -289,13 +291,13 @@ func TestRefusalsComeAndGo(t *testing.T) {
 		t.Errorf("forbidden: %q", got)
 	}
 	if h.condition().LastContact.IsZero() {
-		t.Error("an answer is a contact")
+		t.Error("a response must set LastContact")
 	}
 	ask("/api/v1/secrets", http.StatusUnauthorized)
 	select {
 	case <-h.nudge:
 	default:
-		t.Error("refused credentials must be looked at")
+		t.Error("a 401 must trigger an immediate health check")
 	}
 }
 
@@ -334,6 +336,7 @@ func TestServerAddresses(t *testing.T) {
 	}
 }
 
+// kubeconfigFormat takes the server URL, optionally followed by more fields of the cluster, and then additional fields of the user.
 const kubeconfig = `apiVersion: v1
 kind: Config
 clusters: [{name: c, cluster: {server: %s}}]
@@ -392,11 +395,11 @@ func TestLoadKubeconfig(t *testing.T) {
 	}
 	write(t, filepath.Join(folder, "token"), "two")
 	if again, _ := loadKubeconfig(config); again.identity != first.identity || again.token == first.token {
-		t.Error("a new token in a tokenFile is client-go's affair, and is seen")
+		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
 	}
 	write(t, filepath.Join(folder, "ca.crt"), "two")
 	if again, _ := loadKubeconfig(config); again.identity == first.identity {
-		t.Error("a new CA is another set of credentials")
+		t.Error("a new CA must change the kubeconfig's fingerprint")
 	}
 }
 
@@ -409,11 +412,11 @@ func TestNewRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, complete := s.Snapshot(); got == nil || complete || s.Client() != nil || len(s.APIServers()) != 0 {
-		t.Error("before Run there is nothing")
+		t.Error("before Run, want an empty incomplete snapshot, no client and no API servers")
 	}
 }
 
-// TestRunEndsWhateverTheServerDoes runs against servers that are there, and are not an API server.
+// Run must return when it is canceled, even if the server does not behave like an API server.
 func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 	var agents sync.Map
 	var hits atomic.Int32
@@ -441,16 +444,16 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- source.Run(ctx) }()
 			deadline := time.After(10 * time.Second)
-			// A server that answers /readyz with anything counts as ready; that nothing can be read is told by the log.
+			// Wait for a health error. The "garbage" server passes /readyz with its status 200, so wait for a few requests in that case.
 			for source.Health().LastError == "" && (name != "garbage" || hits.Load() < before+6) {
 				select {
 				case <-deadline:
-					t.Fatal("nothing is told")
+					t.Fatal("Health reports no error")
 				case <-time.After(10 * time.Millisecond):
 				}
 			}
 			if _, complete := source.Snapshot(); complete {
-				t.Error("nothing can be complete")
+				t.Error("the snapshot is complete although nothing could be listed")
 			}
 			cancel()
 			select {
@@ -470,13 +473,14 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 		return true
 	})
 	if hits.Load() == 0 {
-		t.Error("no server was asked")
+		t.Error("no server received a request")
 	}
 }
 
-// TestRunFollowsTheKubeconfig: what is swapped is tried at once, long before the rescan.
+// A replaced kubeconfig must be tried immediately, long before the periodic rescan.
 func TestRunFollowsTheKubeconfig(t *testing.T) {
-	versions := make(chan string, 1) // of the kubeconfig: each has another path to the server
+	// Each version of the kubeconfig has its number in the server URL's path, so a request shows which version is in use.
+	versions := make(chan string, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		version, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		select {
@@ -551,7 +555,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 	}
 }
 
-// expectVersion waits until the server was asked by it.
+// expectVersion waits until the server receives a request that was made with the given version of the kubeconfig.
 func expectVersion(t *testing.T, versions <-chan string, want string) {
 	t.Helper()
 	deadline := time.After(rescanInterval / 2)
@@ -562,7 +566,7 @@ func expectVersion(t *testing.T, versions <-chan string, want string) {
 				return
 			}
 		case <-deadline:
-			t.Fatalf("nobody came with the version %s", want)
+			t.Fatalf("no request used version %s of the kubeconfig", want)
 		}
 	}
 }

@@ -17,17 +17,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// TestTheLeaseIsFollowed: what hosts have noted is known before a session counts as complete, and stays while it cannot be read.
+// The headgate hosts record on a shared Lease which Ingresses without a class they serve. A recently renewed Lease without that
+// annotation belongs to an older release, which serves all of them.
+// Each step changes the fake API server's response. The snapshot must follow, and must keep the last record while the Lease cannot be
+// read.
 func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		web := snapshot.Key{Namespace: "shop", Name: "web"}
-		var mu sync.Mutex // guards what the API server answers, and how often it was asked
+		var mu sync.Mutex // guards the fake response and the request count
 		status, body, asked := http.StatusInternalServerError, "{}", 0
 		client, err := kubernetes.NewForConfig(&rest.Config{
 			Host: "http://api.test", QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 			Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 				if !strings.HasSuffix(r.URL.Path, "/namespaces/headgate-system/leases/edge-status") {
-					t.Errorf("%s is asked for", r.URL)
+					t.Errorf("unexpected request for %s", r.URL)
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -54,13 +57,13 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			what   string
 			status int
 			body   string
-			after  time.Duration // at the latest, it is known
+			after  time.Duration // the longest time until the next poll
 			want   *snapshot.Classless
 		}{
-			{"a former release is at work", 200, `{` + renewed + `}`, leaseRetry, &snapshot.Classless{All: true}},
-			{"a host has noted one", 200, `{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, leaseRetry, &snapshot.Classless{Served: []snapshot.Key{web}}},
-			{"the role is taken away", 403, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
-			{"the API server is ill", 500, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
+			{"an older release holds the Lease", 200, `{` + renewed + `}`, leaseRetry, &snapshot.Classless{All: true}},
+			{"a host has recorded an Ingress", 200, `{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, leaseRetry, &snapshot.Classless{Served: []snapshot.Key{web}}},
+			{"the permission is revoked", 403, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
+			{"the API server fails", 500, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
 			{"there is no Lease", 404, `{"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}`, leaseRetry, nil},
 		} {
 			mu.Lock()
@@ -71,12 +74,12 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			synctest.Wait()
 			mu.Lock()
 			if got := s.tables.snapshot().Classless; !got.Equal(step.want) || asked == before {
-				t.Errorf("%s: %+v after %d questions, want %+v", step.what, got, asked-before, step.want)
+				t.Errorf("%s: %+v after %d requests, want %+v", step.what, got, asked-before, step.want)
 			}
 			mu.Unlock()
 		}
 		if changes != 3 {
-			t.Errorf("%d changes are told, want 3", changes)
+			t.Errorf("%d changes were signaled, want 3", changes)
 		}
 		cancel()
 		<-ended

@@ -20,17 +20,18 @@ import (
 )
 
 const (
-	// ServerName is in the certificate of every API server, because pods connect to that name. Checking the address would not be enough:
-	// the cluster's CA may also sign the certificates of kubelets, which contain the addresses of their nodes.
+	// ServerName is the TLS name to verify when failing over to another API server. Every API server's certificate has it, because pods
+	// connect to that name. Verifying the IP address would not be enough: the cluster's CA may also sign kubelet certificates, which
+	// contain the addresses of their nodes.
 	ServerName = "kubernetes.default.svc"
 
 	maxServers = 16
-	// rechecksPerLearning makes the list of API servers refresh once a minute by default.
+	// rechecksPerRefresh sets how often the list of API servers is refreshed, as a multiple of Config.Recheck: once a minute by default.
 	rechecksPerLearning = 4
 )
 
-// ListServers returns the addresses of the cluster's API servers, sorted. Each API server publishes its own address in the EndpointSlice
-// default/kubernetes. The request is a list of one name, because the roles allow no get.
+// ListServers returns the sorted addresses of the cluster's API servers. Each API server publishes its address in the EndpointSlice
+// default/kubernetes. It lists that object by name, because headgate's RBAC roles do not include "get".
 func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.AddrPort, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()
@@ -75,14 +76,14 @@ func redirected(config *rest.Config, server netip.AddrPort) *rest.Config {
 	return config
 }
 
-// knownServers remembers the API servers of one cluster, also across a restart. Its methods may be called from any goroutine.
+// knownServers remembers the API servers of one cluster for failover, even across a restart. It is safe for concurrent use.
 type knownServers struct {
-	file string // "": nothing is saved
+	file string // where to save the list, or "" to keep it only in memory
 	log  *slog.Logger
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	known   storedServers
-	unsaved bool
+	unsaved bool // the last save failed
 }
 
 // storedServers is the content of the file.
@@ -94,7 +95,7 @@ type storedServers struct {
 	Authorities learnedAuthorities `json:"authorities,omitzero"`
 }
 
-// loadServers starts with an empty list if the file is missing or damaged. The next successful read of the cluster repairs it.
+// loadServers reads the saved list. If the file is missing or damaged, the list starts empty, and the next refresh rewrites the file.
 func loadServers(config Config, log *slog.Logger) *knownServers {
 	k := &knownServers{log: log}
 	if config.ServersFile == "" {
@@ -141,7 +142,7 @@ func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
 	k.save()
 }
 
-// save is called with k.mu held.
+// save writes the file. Of consecutive failures, it logs only the first. The caller holds k.mu.
 func (k *knownServers) save() {
 	if k.file == "" {
 		return
@@ -153,7 +154,7 @@ func (k *knownServers) save() {
 	k.unsaved = err != nil
 }
 
-// learn keeps the list up to date with what a session reads, until ctx ends.
+// refreshLoop periodically lists the API servers over a connection to the cluster, until ctx ends.
 func (k *knownServers) learn(ctx context.Context, s *session, recheck time.Duration) {
 	if !await(ctx, s.synced) {
 		return
@@ -162,7 +163,7 @@ func (k *knownServers) learn(ctx context.Context, s *session, recheck time.Durat
 		pause := rechecksPerLearning * recheck
 		listed, err := ListServers(ctx, s.client)
 		if err != nil {
-			// Health reports a server that fails, and doctor reports a missing permission.
+			// Debug is enough: Health reports a failing server, and `headgate doctor` reports a missing permission.
 			s.log.Debug("the other API servers cannot be listed", "err", err)
 			if !apierrors.IsForbidden(err) {
 				pause = recheck

@@ -24,15 +24,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// slowSync is when a list that is not complete is worth a line in the log.
+// slowSync is how long the initial lists may take before a warning is logged.
 const slowSync = 10 * time.Second
 
-// session is one client with its informers and what they know.
+// session is one connection to a Kubernetes API server: the clients, the informers, and the objects that they have read. To reconnect,
+// a Source starts a new session, and switches to it once it has synced.
 type session struct {
 	kubeconfig loaded
 	server     netip.AddrPort // the API server, if it is not the one in the kubeconfig
 	credential atomic.Pointer[Credential]
-	identity   atomic.Pointer[string] // see Reading.Cluster
+	identity   atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
 	learn      func(context.Context)  // keeps the API servers and their CAs up to date
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
@@ -41,10 +42,10 @@ type session struct {
 	memo      *memo
 	client    kubernetes.Interface
 	http      *http.Client
-	tables    *tables
+	tables    *tables // the objects, from which snapshots are made
 	health    *health
 	addresses *serverAddresses
-	named     *named
+	named     *named // the Secrets that are watched individually
 
 	configMaps *configMaps
 
@@ -54,39 +55,39 @@ type session struct {
 	configuredSecrets []snapshot.Key // Config.Secrets
 	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
 
-	changed func() // what the tables hold is different
+	changed func() // called when the tables change
 	lease   snapshot.Key
 
-	// gateways are the kinds of Gateway API, and filters those of snapshot.ForeignFilters.
+	// These kinds are watched only once they are needed: Gateway API's kinds, and other products' middlewares and plugins.
 	gateways, filters onDemand
 	groups            apiGroups
 
-	optionals []*optional
-	lists     []list
-	renew     chan renewal  // capacity 1: a new session has to take over
-	synced    chan struct{} // closed when every list is complete and taken in
+	optionals []*optional   // kinds that may be forbidden or not installed
+	lists     []list        // the informers that the first snapshot waits for
+	renew     chan renewal  // capacity 1; asks the Source to replace this session
+	synced    chan struct{} // closed when all initial lists are stored in the tables
 	inUse     chan struct{} // closed when snapshots begin to come from this session
-	began     time.Time     // everything was read after that
+	began     time.Time     // when the session was created; none of its reads is older
 	cancel    context.CancelFunc
-	// lastFailure is why a list or watch failed last.
+	// lastFailure is the most recent error of a list or watch.
 	lastFailure atomic.Pointer[error]
 	running     sync.WaitGroup
 	stopping    atomic.Bool
 }
 
-// list is one informer.
+// requiredInformer is an informer for a required kind, in one namespace or in all.
 type list struct {
 	name string
 	run  func(context.Context)
-	done cache.DoneChecker // of its first list
-	// version is the newest resourceVersion that the informer has seen; now asks for the one that the API server is at.
+	done cache.DoneChecker // done when the initial list is stored
+	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
 	version func() string
 	now     func(context.Context) (string, error)
 	needs   Permission
-	secrets *secretList // nil for the other kinds
+	secrets *secretList // nil unless the kind is Secret
 }
 
-// newSession builds clients and informers; nothing is sent before start.
+// newSession builds the clients and informers. No request is sent until start is called.
 func newSession(
 	config Config, kubeconfig loaded, server netip.AddrPort, memo *memo, log *slog.Logger, callbacks *callbacks,
 ) (*session, error) {
@@ -132,7 +133,7 @@ func newSession(
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
 	unlimited := rest.CopyConfig(cluster)
-	unlimited.QPS = -1 // reviews must not wait behind status updates; their callers limit them
+	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
 	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
@@ -150,7 +151,7 @@ func newSession(
 	return s, nil
 }
 
-// addInformers prepares the reading of every kind.
+// addInformers creates the informers for required kinds, and registers the optional kinds.
 func (s *session) addInformers(config Config) error {
 	var errs []error
 	for _, kind := range snapshot.KindsFor(config.Features) {
@@ -178,7 +179,7 @@ func (s *session) addInformers(config Config) error {
 	return errors.Join(errs...)
 }
 
-// secretKindFor selects one Secret of any type if the scope has a name, and otherwise all TLS Secrets.
+// secretKindFor returns the kind Secret with a selector for the scope: the named Secret of any type, or else all TLS Secrets.
 func secretKindFor(scope snapshot.Key) snapshot.Kind {
 	kind, _ := snapshot.KindNamed(secretKind)
 	if scope.Name != "" {
@@ -215,7 +216,7 @@ func namespacesOf(kind snapshot.Kind, config Config) []string {
 	return config.Namespaces
 }
 
-// otherSecrets are those of Config.Secrets that no list of a namespace brings.
+// otherSecrets returns the entries of Config.Secrets that are outside the watched namespaces, and so need their own informers.
 func otherSecrets(config Config) []snapshot.Key {
 	if len(config.Namespaces) == 0 {
 		return nil
@@ -229,13 +230,13 @@ func otherSecrets(config Config) []snapshot.Key {
 	return others
 }
 
-// watchFailed replaces client-go's own log line. The transport sees the same failure, and reports it once.
+// watchFailed replaces client-go's error handler. It logs only at debug level, because the health monitor reports the same failure.
 func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) {
 	s.lastFailure.Store(&err)
 	s.log.Debug("a watch ended", "err", err)
 }
 
-// start starts the informers. stop ends them.
+// start runs the informers and background tasks.
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	for _, l := range s.lists {
@@ -252,9 +253,9 @@ func (s *session) start(ctx context.Context) {
 	s.running.Go(func() { s.learn(ctx) })
 }
 
-// stop returns when everything that start started has ended.
+// stop cancels the informers and background tasks, and waits for them to end.
 func (s *session) stop() {
-	s.stopping.Store(true) // requests that break off now are no fault
+	s.stopping.Store(true) // Requests that fail from now on are not connection faults.
 	s.cancel()
 	s.named.stop()
 	s.configMaps.stop()
@@ -262,6 +263,8 @@ func (s *session) stop() {
 	utilnet.CloseIdleConnectionsFor(s.http.Transport)
 }
 
+// awaitSync closes s.synced once everything for the first snapshot has been read: the required kinds, the optional kinds, the
+// individually watched Secrets and ConfigMaps, the Lease, and the cluster's identity.
 func (s *session) awaitSync(ctx context.Context) {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()
@@ -285,7 +288,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	identified := make(chan struct{})
 	s.running.Go(func() { s.followIdentity(ctx, sync.OnceFunc(func() { close(identified) })) })
 	s.awaitOptionals(ctx, s.optionals)
-	s.noticeClasses() // an adopted Gateway needs no class, so no watch may have done that
+	s.noticeClasses() // A GatewayClass event usually triggers this, but Gateways adopted from another controller need no class.
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gateways.kinds)
 	}

@@ -1,12 +1,13 @@
-// Package kubewatch keeps an immutable snapshot of a cluster up to date, using informers that store trimmed copies. It decides nothing, and
-// writes nothing to the cluster. daemon runs it, and the loop reads Snapshot after Changed.
+// Package kubewatch keeps an immutable snapshot of a Kubernetes cluster up to date, using informers that store trimmed copies of the
+// objects. It never writes to the cluster. The daemon runs a Source, and calls Snapshot whenever Changed fires.
 //
-// No failure here ends the daemon. Without an API server or a valid kubeconfig, the source keeps trying and reports that in Health and the
-// log, and a snapshot that was once complete stays. A replaced kubeconfig is tried with a second session, which takes over once it is
-// complete. An optional kind that is forbidden or not installed is named in Snapshot.Unread, and blocks nothing. If the list of
-// all Secrets is forbidden, those of the granted namespaces are read.
+// A session is one client with its informers. Snapshots come from the current session. If the kubeconfig is replaced, or if the API
+// server fails and another one works, the Source starts a candidate session. The candidate becomes current once it has listed
+// everything.
 //
-// The source also learns the cluster's other API servers. If the one in use fails, a second session on another one takes over likewise.
+// No failure here stops the daemon. Without an API server or a valid kubeconfig, the Source keeps its last snapshot, retries, and
+// reports the problem in Health and the log. An optional kind that is forbidden or not installed is listed in Snapshot.Unread. If
+// listing all Secrets is forbidden, Secrets are read in the namespaces that allow it.
 package kubewatch
 
 import (
@@ -32,72 +33,73 @@ import (
 type Config struct {
 	// Kubeconfig is the path of the kubeconfig file. It and the certificate files it names are watched.
 	Kubeconfig string
-	// Namespaces limits what is read of namespaced kinds; empty means all namespaces.
+	// Namespaces limits the watches to these namespaces. Empty means all.
 	Namespaces []string
 	// Features selects the optional kinds that are read besides the required ones.
 	Features []snapshot.Feature
-	// EndpointsOnly reduces the required kinds to Services and EndpointSlices, for a cluster that is not the home.
+	// EndpointsOnly reduces the required kinds to Services and EndpointSlices, for an additional cluster that only supplies backends.
 	EndpointsOnly bool
-	// Controllers make a GatewayClass ours. With the feature GatewayClasses, such a class has the rest of Gateway API read.
+	// Controllers are the controller names of headgate's GatewayClasses. With the feature GatewayClasses, the other Gateway API kinds are
+	// watched as soon as such a class exists.
 	Controllers []string
 	Adoption    Adoption
-	// GatewayDir keeps the objects of Gateway API over a restart; "" keeps none.
+	// GatewayDir is the folder in which Gateway API objects are saved across restarts, or "" to save none.
 	GatewayDir string
 	// ServersFile holds the API servers that were learned before a restart; "" means none. It is written only if SaveServers is set.
 	ServersFile string
 	SaveServers bool
-	// StatusChanged is called when Observed returns something else. It must not block or call the Source. May be nil.
+	// StatusChanged, if set, is called when the status of a Gateway API object changes (see Observed). It must not block or call the Source.
 	StatusChanged func(kind string, key snapshot.Key)
 	// Recheck is how often an optional kind that is forbidden or not installed is tried again, and likewise a namespace whose Secrets
 	// are forbidden; 0 means 15 s.
 	Recheck time.Duration
-	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
-	// they are read anyway, if they are of type kubernetes.io/tls.
+	// Secrets are read even if they are outside Namespaces, as the default certificate may be. If Namespaces is empty, they are covered
+	// by the list of all Secrets of the type kubernetes.io/tls.
 	Secrets []snapshot.Key
-	// MetalLBNamespace is where Secrets with the passwords of BGPPeers are read, if they are wanted.
+	// MetalLBNamespace is the namespace whose Secrets may hold the passwords of MetalLB's BGPPeers.
 	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the one that the edge hosts share, from which Snapshot.Classless is read. The zero value reads none.
+	// Lease is the leader-election Lease of the headgate hosts, from which Snapshot.Classless is read. The zero value disables that.
 	Lease snapshot.Key
-	// Writes are the permissions that other users of Client need. They are reviewed together with those of the watches.
+	// Writes are the permissions that users of Client need. They are checked periodically, together with the permissions to watch.
 	Writes []Permission
-	// Version stands in the User-Agent: "headgate/VERSION". "" means "dev".
+	// Version is used in the User-Agent "headgate/VERSION". "" means "dev".
 	Version string
-	// Logger gets what changes about the connection; nil discards.
+	// Logger receives changes in the state of the connection. It may be nil.
 	Logger *slog.Logger
 }
 
-// Source is the snapshot of a cluster. Its methods may be called from any goroutine.
+// Source provides snapshots of a cluster. It is safe for concurrent use.
 type Source struct {
 	config    Config
 	log       *slog.Logger
-	changed   chan struct{} // capacity 1: a signal, not a queue
+	changed   chan struct{} // has capacity 1, so that several changes merge into one signal
 	memo      *memo         // owned by Run
 	callbacks *callbacks
 	store     *store
 	servers   *knownServers
-	token     fingerprint             // of the tokenFile when the last session began; owned by Run
-	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
+	token     fingerprint             // the tokenFile's content when the last session began; owned by Run
+	current   atomic.Pointer[session] // nil until the first session has synced
 
-	otherCluster fingerprint                 // of the kubeconfig that refuseOtherCluster has refused; owned by Run
+	otherCluster fingerprint                 // a kubeconfig that was rejected for naming another cluster; owned by Run
 	confirmed    atomic.Pointer[fingerprint] // see ConfirmKubeconfig
 
-	// searchMetUnknownCA is true if the last search has found no working API server, but one with an unknown CA.
+	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	searchMetUnknownCA atomic.Bool
 
-	vet func(path, server string) error // see VetWith; may be nil
+	vet func(path, server string) error // see SetKubeconfigValidator; may be nil
 
 	serverFailed chan struct{} // capacity 1: a session has failed a health check
 	redirected   chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
-	mu               sync.Mutex // guards what follows
-	path             string     // of the kubeconfig to use; Run copies it to config
+	mu               sync.Mutex // guards the fields below
+	path             string     // the kubeconfig to use; Run copies it to config
 	candidate        *session
 	swapped          time.Time      // when the current session took over
 	renewing         bool           // candidate has the same credentials as the current session
 	sure             bool           // candidate was started by Relist, not by a fault
-	wanted           []snapshot.Key // by Want
+	wanted           []snapshot.Key // the Secrets that were passed to Want
 	wantedConfigMaps []snapshot.Key
 	controllers      []string
 	adoption         Adoption
@@ -105,7 +107,7 @@ type Source struct {
 	since            time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
 }
 
-// New makes a Source; it reads nothing before Run. An error means a Config that cannot work.
+// New validates the configuration and returns a Source. It does not connect until Run is called.
 func New(config Config) (*Source, error) {
 	if config.Kubeconfig == "" {
 		return nil, errors.New("no kubeconfig is named")
@@ -135,11 +137,11 @@ func New(config Config) (*Source, error) {
 	return s, nil
 }
 
-// Changed gets a value after Snapshot began to return something else.
+// Changed returns a channel that receives a value when the snapshot may have changed.
 func (s *Source) Changed() <-chan struct{} { return s.changed }
 
-// Snapshot is what the cluster holds, as far as it is known. It is complete once every required kind was listed and each listed
-// object was taken in, and stays so. The result is never nil; an unchanged cluster gives the same pointer.
+// Snapshot returns the known objects of the cluster, and whether every required kind has been listed. Once true, that stays true. The
+// snapshot is never nil, and an unchanged cluster gives the same pointer.
 func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	if current := s.current.Load(); current != nil {
 		return current.tables.snapshot(), true
@@ -147,8 +149,7 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	return &snapshot.Snapshot{}, false
 }
 
-// Client is the client of the API server that the snapshot comes from; nil before the snapshot is complete. It may be
-// another one after the kubeconfig was replaced: ask again for each call.
+// Client returns the current session's client, or nil before the snapshot is complete. Do not keep it, because sessions get replaced.
 func (s *Source) Client() kubernetes.Interface {
 	if current := s.current.Load(); current != nil {
 		return current.client
@@ -156,8 +157,8 @@ func (s *Source) Client() kubernetes.Interface {
 	return nil
 }
 
-// APIServers are the addresses of the API server, sorted: the one in the kubeconfig or those that its name resolves to, and those that
-// were connected to. No upstream may be one of them. Changed gets a value when there are others.
+// APIServers returns the sorted IP addresses of the API server, from the kubeconfig, from DNS and from actual connections. They must
+// never be used as backends. Changed fires when they change.
 func (s *Source) APIServers() []netip.Addr {
 	var all []netip.Addr
 	for _, one := range s.sessions() {
@@ -173,11 +174,11 @@ type Health struct {
 	Healthy bool
 	// Since is when Healthy last changed. While Healthy is true, a later change of the kubeconfig on disk also counts.
 	Since time.Time
-	// LastError is what went wrong last; "" while healthy.
+	// LastError is the error of the latest health check, or "" if it succeeded.
 	LastError string
-	// LastContact is when the API server last answered anything; zero: never.
+	// LastContact is the time of the API server's last response, or zero if there has been none.
 	LastContact time.Time
-	// Forbidden says which reads of required kinds the API server refuses, a sentence each, with what to add to the role.
+	// Forbidden has a message for each denied list or watch of a required kind, with the RBAC rule to add.
 	Forbidden []string
 	// MissingPermissions are in use, but were not granted at the last review. Open watches still work without them.
 	MissingPermissions []string
@@ -187,9 +188,9 @@ type Health struct {
 	// repeated list, or new credentials. Objects that vanish soon afterwards may not really be gone.
 	Troubled time.Time
 	Trouble  string
-	// Listed is when the reading began that Snapshot comes from; zero before the first.
+	// Listed is when the current session began listing objects, or zero if there is no current session.
 	Listed time.Time
-	// Kubeconfig says why the file on disk cannot be used, or why what it says is not in use yet; "" if all is well.
+	// Kubeconfig explains why the kubeconfig on disk is unusable or not in use yet. It is "" if the file is in use.
 	Kubeconfig string
 	// Server is the URL of the API server in use, and OtherServers are those that can replace it.
 	Server       string
@@ -202,7 +203,7 @@ type Health struct {
 	CARotated bool
 }
 
-// Health reports on the connection in use, or, before there is one, of the one being tried.
+// Health reports on the current session or, until there is one, on the candidate.
 func (s *Source) Health() Health {
 	current := s.current.Load()
 	s.mu.Lock()
@@ -253,14 +254,15 @@ func (s *Source) healthOf(one *session) Health {
 	return h
 }
 
-// Relist reads everything again over a new connection, to confirm a loss. It does nothing before the first reading is complete.
+// Relist lists all objects again in a new session, to confirm that vanished objects were really deleted. It does nothing until the
+// first session has synced.
 func (s *Source) Relist() {
 	if current := s.current.Load(); current != nil {
 		current.ask(relist)
 	}
 }
 
-// sessions are those in use and being tried. The newest is the last.
+// sessions returns the current session and the candidate, in that order, omitting any that does not exist.
 func (s *Source) sessions() []*session {
 	s.mu.Lock()
 	candidate := s.candidate
@@ -287,6 +289,7 @@ func (s *Source) Run(ctx context.Context) error {
 	background.Go(func() { s.store.run(ctx, s.current.Load) })
 	moves := make(chan move)
 	background.Go(func() { s.searchServers(ctx, moves) })
+	// lastTried identifies the kubeconfig of the newest session. Clearing it forces a new session.
 	var used fingerprint
 	for {
 		if changed := s.followPath(); changed {
@@ -322,11 +325,12 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// adopt reads the kubeconfig, and starts a new candidate session if it has changed.
+// connectIfChanged reads the kubeconfig, and starts a candidate session if it differs from lastTried, or if a rejected token has been
+// renewed. It returns the new value for lastTried.
 func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used fingerprint) fingerprint {
 	loaded, err := loadKubeconfig(s.config)
 	if credentials.Follow(loaded.files) {
-		// What changed before the watch was set has sent no event.
+		// Read again, because a change before the file watch was added caused no event.
 		loaded, err = loadKubeconfig(s.config)
 	}
 	if err == nil && s.vet != nil {
@@ -401,7 +405,8 @@ func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.Ad
 	return nil
 }
 
-// before returns what is already known about a new session's cluster, at least for the wanted kinds.
+// previousState returns the objects that are already known about a candidate's cluster, at least for the wanted kinds. They come from
+// the current session, or else from disk.
 func (s *Source) before(fresh *session, wanted func(kind string) bool) knowledge {
 	if old := s.current.Load(); old != nil && old.host == fresh.host {
 		return old.tables.knowledge()
@@ -409,12 +414,12 @@ func (s *Source) before(fresh *session, wanted func(kind string) bool) knowledge
 	return s.store.load(fresh.host, wanted)
 }
 
-// refused reports that the API server does not accept the credentials in use.
+// credentialsRejected reports whether the API server responds to any session with 401.
 func (s *Source) refused() bool {
 	return slices.ContainsFunc(s.sessions(), func(one *session) bool { return one.health.isRefused() })
 }
 
-// note keeps why the kubeconfig cannot be used, and logs it once.
+// setKubeconfigError records why the kubeconfig cannot be used, or "" if it can, and logs each change.
 func (s *Source) note(trouble string) {
 	s.mu.Lock()
 	before := s.trouble
@@ -437,7 +442,7 @@ func (s *Source) note(trouble string) {
 	}
 }
 
-// candidateSynced is nil, which blocks, while nothing is being tried.
+// candidateSynced returns a channel that is closed when the candidate has synced. Without a candidate it returns nil, which never fires.
 func (s *Source) candidateSynced() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -447,7 +452,8 @@ func (s *Source) candidateSynced() <-chan struct{} {
 	return s.candidate.synced
 }
 
-// renewal returns the current session's requests for a replacement; nil, which blocks, without a session. A candidate's requests are ignored.
+// renewalRequests returns the channel on which the current session asks to be replaced. Until there is a current session, it returns
+// the candidate's channel, or nil.
 func (s *Source) renewal() <-chan renewal {
 	if current := s.current.Load(); current != nil {
 		return current.renew
@@ -460,7 +466,8 @@ func (s *Source) renewal() <-chan renewal {
 	return s.candidate.renew
 }
 
-// swap puts the candidate, which is complete, in the place of the current session.
+// promoteCandidate makes the synced candidate the current session, and stops the old one. The candidate inherits the last known
+// objects of any kinds that it cannot read.
 func (s *Source) swap() {
 	s.mu.Lock()
 	fresh := s.candidate
@@ -480,7 +487,7 @@ func (s *Source) swap() {
 	}
 	fresh.tables.inherit(before)
 	s.mu.Lock()
-	fresh.tables.setControllers(s.controllers) // SetControllers has not seen this session since it stopped being the candidate
+	fresh.tables.setControllers(s.controllers) // Catch up with any SetControllers call since s.candidate was cleared above.
 	fresh.tables.setAdoption(s.adoption)
 	old := s.current.Swap(fresh)
 	s.swapped = time.Now()
@@ -499,8 +506,8 @@ func (s *Source) swap() {
 	s.signal()
 }
 
-// signalFrom is called when a session has changed. A candidate's changes matter only for the addresses of its API server, but an extra signal
-// does no harm.
+// onSessionChange is called when any session's data changes. A candidate's changes matter only for the addresses of its API server,
+// but an extra signal does no harm.
 func (s *Source) signalFrom() {
 	if s.current.Load() != nil {
 		s.signal()

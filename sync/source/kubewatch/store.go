@@ -16,25 +16,26 @@ import (
 
 const (
 	storePeriod = time.Second
-	// storeRest is how many times longer than a write the pause after it is, up to longestStorePause.
+	// After each save, the pause grows by storePauseFactor times the duration of that save, up to maxStorePause. This limits the share of
+	// time that is spent on saving.
 	storeRest         = 50
 	longestStorePause = 30 * time.Second
 )
 
-// knowledge is what a session or a process passes on to the next one.
+// knownState holds the objects that a session (one connection to the cluster) passes on to its successor, directly or through disk.
 type knowledge struct {
 	lists *snapshot.Snapshot
-	known map[string]bool // the optional kinds whose list is whole
+	known map[string]bool // the optional kinds for which lists is complete
 }
 
-// store keeps the kinds of Gateway API on disk, a file for each. A daemon that starts while it cannot read one of them goes on with
-// that copy. Without it, it could only drop the routes, or stop updating everything else.
+// store saves the Gateway API objects on disk, in one file per kind. If the daemon restarts and cannot read a kind from the cluster,
+// it uses the saved copy. Otherwise it would have to either drop the routes or stop all updates.
 type store struct {
-	dir        string // "": nothing is kept
+	dir        string // "" disables saving
 	namespaces []string
 	log        *slog.Logger
 
-	// Only run uses these.
+	// The state and the API server of the last save. Only run's goroutine uses them.
 	saved     knowledge
 	savedHost string
 }
@@ -47,13 +48,13 @@ type storedKind struct {
 }
 
 func (st *store) path(kind snapshot.Kind) string {
-	if kind.Foreign() { // products share names
+	if kind.Foreign() { // Policies of different products can have the same resource name.
 		return filepath.Join(st.dir, kind.Resource+"."+kind.Group+".json")
 	}
 	return filepath.Join(st.dir, kind.Resource+".json")
 }
 
-// load returns what was stored of the wanted kinds of this API server.
+// load returns the saved objects of the wanted kinds. It ignores files that were saved for another API server or other namespaces.
 func (st *store) load(host string, wanted func(kind string) bool) knowledge {
 	k := knowledge{&snapshot.Snapshot{}, map[string]bool{}}
 	for _, kind := range snapshot.Kinds() {
@@ -75,14 +76,14 @@ func (st *store) load(host string, wanted func(kind string) bool) knowledge {
 func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 	objects := map[snapshot.Key]snapshot.Object{}
 	for o := range kind.All(from) {
-		if !reflect.ValueOf(o).IsNil() { // null in a file
+		if !reflect.ValueOf(o).IsNil() { // A damaged file may contain null entries.
 			objects[o.Metadata().Key] = o
 		}
 	}
 	kind.Patch(to, objects)
 }
 
-// run saves what the current session knows, for the last time when ctx ends.
+// run saves the current session's objects periodically, and once more when ctx ends.
 func (st *store) run(ctx context.Context, current func() *session) {
 	pause := storePeriod
 	failing := false
@@ -102,6 +103,7 @@ func (st *store) run(ctx context.Context, current func() *session) {
 	}
 }
 
+// save writes the kinds that have changed since the last save. If headgate no longer serves Gateways, it removes all files.
 func (st *store) save(s *session) error {
 	if s == nil || !s.readsGateways() {
 		return nil

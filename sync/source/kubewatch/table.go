@@ -9,23 +9,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// tables hold what one session knows, and make snapshots of it.
+// tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
+// them. Changes are collected, and applied when the next snapshot is requested.
 type tables struct {
 	kinds []snapshot.Kind
 
 	mu        sync.Mutex // guards everything below
 	objects   map[identity]snapshot.Object
-	changes   map[string]map[snapshot.Key]snapshot.Object // by kind: what lists lacks
-	lists     snapshot.Snapshot
+	changes   map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
+	lists     snapshot.Snapshot                           // the sorted objects of the last snapshot
 	faults    map[identity]snapshot.Fault
-	unread    map[string]snapshot.Unread // by kind
-	classless *snapshot.Classless
-	latest    *snapshot.Snapshot // nil when something changed since
+	unread    map[string]snapshot.Unread // for each optional kind that cannot be read, the reason
+	classless *snapshot.Classless        // the served Ingresses without a class, as recorded on the Lease
+	latest    *snapshot.Snapshot         // the cached snapshot; nil after a change
 
 	known         map[string]bool // optional kinds that were listed, found absent, or inherited
 	controllers   []string
 	adoption      Adoption
-	observed      map[identity]*snapshot.Observed
+	observed      map[identity]*snapshot.Observed // the statuses of Gateway API objects
 	statusChanged func(kind string, key snapshot.Key)
 }
 
@@ -43,7 +44,7 @@ func newTables() *tables {
 	}
 }
 
-// put takes one object in.
+// put stores an object with its status and its conversion fault, if any.
 func (t *tables) put(h *held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,7 +55,6 @@ func (t *tables) put(h *held) {
 	}
 }
 
-// remove forgets one object.
 func (t *tables) remove(id identity) { t.put(&held{id: id}) }
 
 // set replaces an object and drops its fault; nil removes it. t.mu is held.
@@ -70,8 +70,8 @@ func (t *tables) set(id identity, o snapshot.Object) {
 		t.objects[id] = o
 	}
 	if id.kind == secretKind || id.kind == namedKind {
-		// Where both watches know a Secret, it was recreated with the other type and one of them has not heard of it
-		// yet. The usual type counts until it has.
+		// TLS Secrets are listed, and other Secrets are watched by name. If both watches have a Secret, it was recreated with another type
+		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
 		o = cmp.Or(t.objects[id], t.objects[identity{namedKind, id.key}])
 	}
@@ -81,7 +81,7 @@ func (t *tables) set(id identity, o snapshot.Object) {
 	t.changes[id.kind][id.key] = o
 }
 
-// note takes in what the Lease says, and reports whether that is new.
+// setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed.
 func (t *tables) note(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +94,7 @@ func (t *tables) note(c *snapshot.Classless, freedAddresses string) bool {
 	return true
 }
 
-// setSecretGrants reports whether the forbidden namespaces have changed.
+// setSecretGrants stores the namespaces whose Secrets may not be read, and reports whether they changed.
 func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -126,12 +126,13 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 		t.known[u.Kind] = true
 		t.prune(u.Kind, func(snapshot.Key) bool { return false })
 	} else if kind, _ := snapshot.KindNamed(u.Kind); kind.Foreign() && u.Cause == snapshot.Forbidden {
-		t.known[u.Kind] = true // routes are served from now on, and a later failure must not take them away
+		// Routes no longer wait for these policies of another product, even if a later attempt fails in another way.
+		t.known[u.Kind] = true
 	}
 	return true
 }
 
-// markOverdue reports whether the first list of a kind is still awaited, and makes that a failure.
+// markOverdue turns a kind that is still waiting for its initial list into a reported failure. It returns false for any other kind.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -166,8 +167,8 @@ func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 	}
 }
 
-// inherit takes over what the previous session knew of the kinds that this one cannot read: a reconnect must not
-// take the routes to all pods away.
+// inherit copies the previous session's objects for the kinds that this session cannot read. Otherwise a reconnect could, for example,
+// lose all Nodes, and with them the IP routes to the pods.
 func (t *tables) inherit(previous knowledge) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -187,6 +188,7 @@ func (t *tables) inherit(previous knowledge) {
 	}
 }
 
+// exportState returns the state that a later session can inherit.
 func (t *tables) knowledge() knowledge {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -197,7 +199,7 @@ func (t *tables) knowledge() knowledge {
 	return k
 }
 
-// cause says why a kind is not read; "" if it is.
+// unreadCause returns why a kind is not being read, or "" if it is.
 func (t *tables) cause(kind string) snapshot.Cause {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,7 +225,7 @@ func (t *tables) snapshot() *snapshot.Snapshot {
 	return t.current()
 }
 
-// current is called with t.mu held.
+// snapshotLocked applies the pending changes and returns the snapshot. The caller holds t.mu.
 func (t *tables) current() *snapshot.Snapshot {
 	if t.latest != nil {
 		return t.latest

@@ -24,7 +24,7 @@ func GatewayAPIVersions() VersionRange { return VersionRange{"Gateway API", "1.0
 // VersionWarning describes a version outside the supported range. The zero value means that there is nothing to warn about.
 type VersionWarning struct{ Message, Fix string }
 
-// Check accepts versions such as "v1.34.1+k3s1". A version that cannot be parsed causes no warning.
+// Check returns a warning if a version such as "v1.34.1+k3s1" is outside the range. A version that cannot be parsed causes no warning.
 func (r VersionRange) Check(installed string) VersionWarning {
 	minor, err := utilversion.ParseMajorMinor(installed)
 	switch {
@@ -46,8 +46,8 @@ func (r VersionRange) unsupported(installed string) string {
 		r.Project, installed, r.Oldest, r.Newest)
 }
 
-// CheckGatewayAPI reads the release from the annotation of a CRD. Without the right to read that, it can only recognize the releases
-// before 1.0, which lack the API version v1.
+// CheckGatewayAPI checks the installed Gateway API release, which it reads from an annotation of the GatewayClass CRD. Without
+// permission to read the CRD, it can only recognize releases before 1.0, which lack the API version v1.
 func CheckGatewayAPI(ctx context.Context, client kubernetes.Interface) VersionWarning {
 	kind, _ := snapshot.KindNamed(gatewayClassKind)
 	served := ServedVersion(ctx, client, kind)
