@@ -21,14 +21,15 @@ const waitTimeout = 20 * time.Second
 
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
-// running is a Detector under test; what it tells is collected.
+// runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
+// heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
 type running struct {
 	*Detector
 	stop func()
 	log  *journal
 }
 
-// journal is a log that a test can read.
+// logBuffer collects log output, and is safe for concurrent use.
 type journal struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -92,7 +93,7 @@ func meet(t *testing.T, all ...*running) {
 	}
 }
 
-// await reads events until one of the kind comes.
+// waitForEvent returns the next event of the given kind, and discards other events.
 func (r *running) await(t *testing.T, k Kind) Event {
 	t.Helper()
 	limit := time.After(waitTimeout)
@@ -120,7 +121,7 @@ func TestHostsFindEachOtherAndTellTheirState(t *testing.T) {
 			if err := b.Publish(buffer); err != nil {
 				t.Fatal(err)
 			}
-			copy(buffer, "XXXXX") // Publish has copied
+			copy(buffer, "XXXXX") // must have no effect, because Publish copies its argument
 			for _, d := range []*running{a, c} {
 				for {
 					if e := d.await(t, State); e.Host == "b" && string(e.State) == "ready" {
@@ -220,25 +221,26 @@ func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
 		member string
 	}{{a, "b"}, {b, "a"}} {
 		for _, via := range []Via{Session, UDP} {
-			netns.Eventually(t, waitTimeout, "a stranger on "+string(via), func() bool {
+			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.at.Strangers(), func(s Stranger) bool {
 					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errForeignKey.Error() && s.Count > 0
 				})
 			})
 		}
 		if got := c.at.Status()[0]; got.Word != "unknown" {
-			t.Errorf("%s is %s: believed with another key", c.member, got.Word)
+			t.Errorf("%s is %s, although it uses another key", c.member, got.Word)
 		}
 		if lines := strings.Count(c.at.log.String(), "packet rejected"); lines < 1 || lines > 4 {
-			t.Errorf("%d lines about it, want one for each detector and way of failing:\n%s", lines, c.at.log)
+			t.Errorf("%d log lines, want one per detector and reason:\n%s", lines, c.at.log)
 		}
 		if strings.Contains(c.at.log.String(), string(secret("k"))) || strings.Contains(c.at.log.String(), string(secret("x"))) {
-			t.Error("a key stands in the log")
+			t.Error("the log contains a key")
 		}
 	}
 }
 
-// All hosts get the new key behind the old one, then in front of it, then alone: nobody is lost on the way.
+// A rotation has three steps: append the new key, move it to the front, and remove the old key. No packet may be rejected and no host
+// may be declared dead during these steps.
 func TestKeysRotateWithoutAGap(t *testing.T) {
 	a, b := start(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), start(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	meet(t, a, b)
@@ -254,13 +256,13 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		}
 	}
 	for _, s := range slices.Concat(a.Strangers(), b.Strangers()) {
-		if s.Reason != noMember { // before SetMembers
-			t.Errorf("not believed on the way: %+v", s)
+		if s.Reason != noMember { // this reason is expected for packets that arrived before SetMembers
+			t.Errorf("rejected during the rotation: %+v", s)
 		}
 	}
 	for _, d := range []*running{a, b} {
 		if s := d.Status()[0]; s.Crashes+s.Silences > 0 || s.Verdict != Up {
-			t.Errorf("on the way: %+v", s)
+			t.Errorf("declared dead during the rotation: %+v", s)
 		}
 	}
 	if err := a.SetKeys(nil); err == nil {
@@ -268,7 +270,8 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	}
 }
 
-// wire is a member that is played by the test, at the level of bytes.
+// fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so
+// changing the incarnation simulates a restart.
 type wire struct {
 	t        *testing.T
 	host     string
@@ -327,7 +330,8 @@ func (w *wire) write(c net.Conn, packets ...[]byte) {
 	}
 }
 
-// session accepts the detector's connection and does the handshake; heartbeats that come before the answer are skipped.
+// acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge (the greeting), waits for the
+// response, and then responds to the detector's challenge.
 func (w *wire) session() net.Conn {
 	w.t.Helper()
 	c, err := w.listener.Accept()
@@ -369,18 +373,18 @@ func TestTheEndOfASessionAndARefusedRedialAreACrash(t *testing.T) {
 	_ = c.Close()
 	e := a.await(t, Crashed)
 	if e.Host != "w" || e.Incarnation != 7 || !strings.Contains(e.Reason, "refused") {
-		t.Errorf("told %+v", e)
+		t.Errorf("unexpected event %+v", e)
 	}
 }
 
-// lived lets the session grow older than an interval: a shorter one is not redialed at once.
+// waitOneInterval lets the session grow older than a heartbeat interval. The detector would not redial a younger session at once.
 func lived(t *testing.T, a *running) {
 	t.Helper()
 	begun := time.Now()
 	netns.Eventually(t, waitTimeout, "an interval passes", func() bool { return time.Since(begun) > a.Interval() })
 }
 
-// The kernel of a dying process still accepts: without a greeting the connection proves nothing but its end.
+// The kernel may still accept connections for a dying process. A connection that closes without a greeting must count as refused.
 func TestARedialThatIsClosedUngreetedIsACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50})
 	w := newWire(t, "w", 7)
@@ -420,7 +424,7 @@ func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
 	w.process = 8
 	w.session()
 	if e := a.await(t, Up); !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
-		t.Errorf("told %+v: want a restart and no crash", e)
+		t.Errorf("got %+v: want a restart and no crash", e)
 	}
 }
 
@@ -437,7 +441,7 @@ func TestAQuietSessionIsDialedAgain(t *testing.T) {
 	w.session()
 }
 
-// A firewall that refuses TCP is not a crash: the member answers on another detector before that is told.
+// A firewall that rejects TCP looks like a crash. No crash may be reported if the member responds to a challenge over UDP.
 func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
 	w := newWire(t, "w", 7)
@@ -450,13 +454,13 @@ func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 	_ = w.listener.Close()
 	_ = c.Close()
 	w.answerUDP(a)
-	netns.Eventually(t, waitTimeout, "the crash is doubted", func() bool { return a.Status()[0].Doubts == 1 })
+	netns.Eventually(t, waitTimeout, "the suspected crash is refuted", func() bool { return a.Status()[0].Doubts == 1 })
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
 	}
 }
 
-// answerUDP answers the first challenge that comes by UDP.
+// respondOverUDP responds to the next challenge that arrives over UDP.
 func (w *wire) answerUDP(a *running) {
 	w.t.Helper()
 	if err := w.udp.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
@@ -482,7 +486,7 @@ func (w *wire) answerUDP(a *running) {
 func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
 	a := start(t, Config{Host: "a"})
 	w := newWire(t, "w", 7)
-	_ = w.listener.Close() // UDP alone
+	_ = w.listener.Close() // this member uses only UDP
 	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
@@ -504,24 +508,24 @@ func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
 	if after := udp(); !after.Heard.Equal(before.Heard) {
 		t.Error("a replay counts as heard")
 	}
-	// A process that only replays what another one recorded cannot keep the host alive.
+	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay.
 	a.await(t, Silent)
 	w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
 	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udp().Unproven > 0 })
 	if s := a.Status()[0]; s.Verdict != Silent {
-		t.Errorf("%s: a heartbeat alone took a death back", s.Word)
+		t.Errorf("%s: a heartbeat alone revived the member", s.Word)
 	}
-	netns.Eventually(t, waitTimeout, "an answer to a challenge after the verdict takes it back", func() bool {
+	netns.Eventually(t, waitTimeout, "a response to a new challenge revives the member", func() bool {
 		w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
-		w.answerUDP(a) // the first may be an answer to what was asked before the verdict: it proves nothing
+		w.answerUDP(a) // may need several attempts, because challenges from before the timeout do not count
 		return a.Status()[0].Verdict == Up
 	})
 	if e := a.await(t, Up); e.Restarted || a.Status()[0].FalseSilences != 1 {
-		t.Errorf("told %+v, status %+v: want a death that is taken back", e, a.Status()[0])
+		t.Errorf("got %+v, status %+v: want one false silence and no restart", e, a.Status()[0])
 	}
 }
 
-// A flood of connections that never prove themselves must not look like a dead process to the members.
+// Even when all handshake slots are in use, a new connection must get a greeting. Otherwise members would suspect a crash.
 func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 	a := start(t, Config{Host: "a"})
 	for i := range handshakes + 8 {
@@ -553,7 +557,7 @@ func TestAHostThatHasJoinedIsNoLongerAStranger(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := a.Strangers(); len(got) != 1 || got[0].Claims != "c" {
-		t.Errorf("strangers %+v, want only c", got)
+		t.Errorf("rejected senders %+v, want only c", got)
 	}
 }
 
@@ -565,7 +569,7 @@ func TestAHostThatIsJustNotNamedYetIsNotTold(t *testing.T) {
 	s.note(early, now)
 	s.note(early, now.Add(unknownHostGrace-1))
 	if log.String() != "" {
-		t.Errorf("told at once: %s", log)
+		t.Errorf("logged during the grace period: %s", log)
 	}
 	s.note(early, now.Add(unknownHostGrace))
 	s.note(early, now.Add(2*unknownHostGrace))
@@ -589,6 +593,7 @@ func TestStrangersAreBounded(t *testing.T) {
 		t.Errorf("%d lines, want %d", n, strangerBurst)
 	}
 	now = now.Add(strangerLog)
+	// 10.0.3.231 is the last sender of the loop above.
 	s.note(Stranger{Detector: UDP, From: "10.0.3.231", Reason: "x"}, now)
 	if got := s.list(); got[len(got)-1].Count != 2 {
 		t.Errorf("the newest is %+v, want the one that was noted twice", got[len(got)-1])

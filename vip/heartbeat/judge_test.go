@@ -12,7 +12,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// bench is a judge with a clock of its own and the members alpha and beta; it speaks for them.
+// monitorFixture drives a monitor with a fake clock, and simulates the packets of two other hosts (members), alpha and beta.
+//
+// The monitor decides whether members are alive. It receives heartbeats through three detectors: the TCP session, UDP and an Ethernet
+// link. With the settings here, a member is "quiet" after 200 ms without a packet, and "silent" (dead) after 300 ms. A member proves
+// that it is alive by echoing a nonce (a challenge). An incarnation is the ID of a member's process.
 type bench struct {
 	t *testing.T
 	*judge
@@ -20,7 +24,7 @@ type bench struct {
 	counter uint64
 }
 
-const step = 25 * time.Millisecond // a quarter of the interval of 100 ms
+const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100 ms
 
 func newBench(t *testing.T) *bench {
 	start := time.Unix(1000, 0)
@@ -31,7 +35,7 @@ func newBench(t *testing.T) *bench {
 	return &bench{t: t, judge: j, now: start}
 }
 
-// pass lets time go by, with ticks, while the hosts named are heard on the detectors.
+// advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
 func (b *bench) pass(d time.Duration, via []Via, hosts ...string) {
 	for end := b.now.Add(d); b.now.Before(end); {
 		b.now = b.now.Add(step)
@@ -49,9 +53,10 @@ func (b *bench) say(host string, via Via, k kind) {
 	b.hear(b.now, via, packet{kind: k, from: host, incarnation: b.of(host), counter: b.counter})
 }
 
+// incarnationOf derives a fixed incarnation from the first letter of the host's name.
 func (b *bench) of(host string) uint64 { return uint64(host[0]) }
 
-// answer proves the host, as the process that it is.
+// respond makes the given process of the host respond to its queued challenges.
 func (b *bench) answer(host string, incarnation uint64) {
 	for _, a := range b.asks {
 		if a.host == host {
@@ -62,13 +67,13 @@ func (b *bench) answer(host string, incarnation uint64) {
 	b.asks = nil
 }
 
-// crash is what the session sees of one.
+// crash simulates the signs of a crash: the host's session closes, and a new connection is refused.
 func (b *bench) crash(host string) {
 	b.ended(host, b.of(host))
 	b.refused(b.now, host, "refused")
 }
 
-// told takes the events as words.
+// takeEvents empties the event queue and formats the events, for example as "alpha up, beta lost udp".
 func (b *bench) told() string {
 	var words []string
 	for _, e := range b.out {
@@ -85,13 +90,15 @@ func (b *bench) told() string {
 	return strings.Join(words, ", ")
 }
 
+// wantEvents checks the events since the last check, where "" means none. situation only labels the failure message.
 func (b *bench) want(what, events string) {
 	b.t.Helper()
 	if got := b.told(); got != events {
-		b.t.Fatalf("%s: told %q, want %q", what, got, events)
+		b.t.Fatalf("%s: got events %q, want %q", what, got, events)
 	}
 }
 
+// connect completes a handshake with each host, and discards the resulting events.
 func (b *bench) up(hosts ...string) {
 	for _, h := range hosts {
 		b.greeted(b.now, h, b.of(h))
@@ -109,7 +116,7 @@ func TestAHostIsUpOnlyAfterAProof(t *testing.T) {
 		t.Errorf("status %+v: want heartbeats counted as unproven", got)
 	}
 	b.answer("alpha", b.of("alpha"))
-	b.want("an answer", "alpha up")
+	b.want("after the response", "alpha up")
 }
 
 func TestSilenceIsThatOfAllDetectors(t *testing.T) {
@@ -124,7 +131,7 @@ func TestSilenceIsThatOfAllDetectors(t *testing.T) {
 	b.pass(time.Second, []Via{linkVia("eth0")}, "alpha")
 	b.want("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	b.pass(step, all(), "alpha")
-	b.want("all again", "alpha regained session, alpha regained udp")
+	b.want("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
 	if s := b.status()[0].Detectors[1]; s.Losses != 1 || s.Regains != 1 || s.Lost {
 		t.Errorf("counted %+v, want one loss and one regain", s)
 	}
@@ -152,7 +159,8 @@ func TestAVerdictIsDueWhenTheSilenceEnds(t *testing.T) {
 	}
 }
 
-// With one tick in an interval and those that hurry asks for, the verdicts are on time, and a member in doubt is challenged again and again.
+// A healthy member needs only one tick per interval. Once its heartbeats are overdue, the monitor must ask for extra ticks, so that it
+// challenges the member repeatedly and detects the timeout on time.
 func TestTicksAreHurriedOnlyInDoubt(t *testing.T) {
 	b := newBench(t)
 	b.up("alpha")
@@ -163,7 +171,7 @@ func TestTicksAreHurriedOnlyInDoubt(t *testing.T) {
 		}
 		b.now = b.now.Add(b.interval / 2)
 		if b.tick(b.now); b.hurry(b.now) {
-			t.Fatal("a member that is heard costs another tick")
+			t.Fatal("a healthy member caused an extra tick")
 		}
 	}
 	b.told()
@@ -179,7 +187,8 @@ func TestTicksAreHurriedOnlyInDoubt(t *testing.T) {
 	}
 }
 
-// However a stall lies between the ticks, a member whose heartbeats wait in a queue is not silent at the first one after it.
+// While this process is stalled, heartbeats wait unread in its sockets. So the first tick after a stall must never declare a member
+// silent. The test varies when the stall begins (phase) and how much it delays the tick (late).
 func TestNoStallIsTakenForSilence(t *testing.T) {
 	for _, misses := range []int{2, 3, 10} {
 		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
@@ -206,7 +215,7 @@ func TestADetectorThatNeverHeardIsTold(t *testing.T) {
 	b.want("a link that carries nothing", "alpha lost link:eth0")
 }
 
-// After a verdict of death nothing that could be a recording takes it back.
+// Heartbeats must not revive a member that was declared dead, because they could be replays.
 func TestOnlyAnAnswerTakesADeathBack(t *testing.T) {
 	b := newBench(t)
 	b.up("beta")
@@ -217,7 +226,7 @@ func TestOnlyAnAnswerTakesADeathBack(t *testing.T) {
 	b.pass(500*time.Millisecond, all(), "beta")
 	b.want("newer heartbeats of the same process", "")
 	b.answer("beta", b.of("beta"))
-	b.want("its answer", "beta up")
+	b.want("after the response", "beta up")
 	if s := b.status()[1]; s.Silences != 1 || s.FalseSilences != 1 {
 		t.Errorf("counted %+v, want one false silence", s)
 	}
@@ -252,9 +261,10 @@ func TestAnswersThatProveNothing(t *testing.T) {
 	b := newBench(t)
 	b.say("beta", UDP, beat)
 	b.hear(b.now, UDP, right(b))
-	b.want("the right one", "beta up")
+	b.want("a valid response", "beta up")
 }
 
+// After the signs of a crash, beta has 5 ms to prove that it is alive. Each case acts 2 ms into that time.
 func TestACrashNeedsSessionRedialAndNoAnswer(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*bench)
@@ -285,16 +295,16 @@ func TestACrashNeedsSessionRedialAndNoAnswer(t *testing.T) {
 func TestACrashOfAnotherProcessIsNone(t *testing.T) {
 	b := newBench(t)
 	b.up("beta")
-	b.refused(b.now, "beta", "refused") // without the end of a session
-	b.ended("beta", 12345)
+	b.refused(b.now, "beta", "refused") // no session has closed
+	b.ended("beta", 12345)              // a session of another process
 	b.refused(b.now, "beta", "refused")
-	b.ended("gamma", 1)
+	b.ended("gamma", 1) // gamma is not a member
 	b.refused(b.now, "gamma", "refused")
 	if b.members["beta"].suspected {
 		t.Error("beta is suspected")
 	}
 	b.confirmed(b.now.Add(time.Second))
-	b.want("no end of a session, an earlier process, a stranger", "")
+	b.want("after the refused dials", "")
 }
 
 func TestAFalseCrashIsCounted(t *testing.T) {
@@ -310,16 +320,16 @@ func TestAFalseCrashIsCounted(t *testing.T) {
 	}
 }
 
-// After a stall of its own the judge waits: what came meanwhile lies in queues.
+// After a stall of its own, the monitor must restart the timeouts, because heartbeats may be waiting unread in its sockets.
 func TestAStalledJudgeAccusesNobody(t *testing.T) {
 	b := newBench(t)
 	b.up("alpha", "beta")
 	b.pass(time.Second, all(), "alpha", "beta")
 	b.now = b.now.Add(10 * time.Second)
 	b.tick(b.now)
-	b.want("the first look", "")
+	b.want("the first tick after the stall", "")
 	b.pass(250*time.Millisecond, nil)
-	b.want("within the grace", "alpha quiet, beta quiet")
+	b.want("within the restarted timeout", "alpha quiet, beta quiet")
 	if b.stalls != 1 {
 		t.Errorf("%d stalls counted, want 1", b.stalls)
 	}
@@ -345,17 +355,17 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	b.up("beta")
 	newest := packet{kind: beat, from: "beta", incarnation: b.of("beta"), counter: 10, state: []byte("ten")}
 	b.hear(b.now, UDP, newest)
-	b.want("news", "beta state")
+	b.want("a new state", "beta state")
 	old := newest
 	old.counter, old.state = 9, []byte("nine")
 	for _, p := range []packet{newest, old} {
 		b.hear(b.now.Add(time.Second), UDP, p)
 	}
 	b.hear(b.now, Session, old) // a slower channel
-	b.want("a duplicate, an overtaken one, a slower channel", "")
+	b.want("a duplicate, a reordered packet, a slower channel", "")
 	s := b.status()[1]
 	if s.Detectors[1].Old != 2 || !s.Detectors[1].Heard.Equal(b.now) {
-		t.Errorf("%+v: want two old ones that were not heard", s.Detectors[1])
+		t.Errorf("%+v: want two old packets that do not update Heard", s.Detectors[1])
 	}
 	b.pass(time.Second, all())
 	b.told()
@@ -363,9 +373,9 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	b.want("a new process", "beta up restarted")
 	newest.counter = 1e9
 	b.hear(b.now, UDP, newest)
-	b.want("a recording of the earlier boot", "")
+	b.want("a replay from the earlier process", "")
 	if got := b.members["beta"].state; bytes.Equal(got, []byte("ten")) {
-		t.Error("the state of the earlier boot is believed")
+		t.Error("the state of the earlier process was accepted")
 	}
 }
 
@@ -386,13 +396,13 @@ func TestTwoProcessesOfOneName(t *testing.T) {
 	b.greeted(b.now, "beta", b.of("beta"))
 	b.want("a peer's name twice", "beta up restarted, beta clash")
 	b.greeted(b.now, "beta", b.of("beta"))
-	b.want("told once", "")
+	b.want("the clash is reported only once", "")
 
 	recorded := packet{kind: beat, from: "self", incarnation: 2, counter: 5}
 	b.hearSelf(b.now, recorded)
-	b.want("our name in what may be a recording", "")
+	b.want("this host's name in a heartbeat, which may be a replay", "")
 	b.hearSelf(b.now, packet{kind: answer, from: "self", to: "self", incarnation: 2, nonce: b.mirror.nonce})
-	b.want("our name with a proof", "self clash")
+	b.want("this host's name in a challenge response", "self clash")
 }
 
 func TestMembersThatAreNoLongerWanted(t *testing.T) {
@@ -425,8 +435,8 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	b.want("in order", "beta state, alpha state, beta left, beta up, beta state")
 }
 
-// Whatever is lost, doubled or overtaken: a host of which one detector brings something new in every silence period
-// stays up, and every state that is told is newer than the one before.
+// Packets are randomly lost, duplicated and reordered, but a new packet always arrives before the timeout. The member must stay up,
+// and its reported state must never go back to an older version.
 func TestLossAndReorderingHarmNobody(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := newBench(nil)
@@ -445,7 +455,7 @@ func TestLossAndReorderingHarmNobody(t *testing.T) {
 				b.hear(b.now, all()[random.IntN(3)], p)
 				quiet = 0
 			}
-			for range random.IntN(3) { // recordings of this boot, on any detector
+			for range random.IntN(3) { // replay earlier packets on random detectors
 				b.hear(b.now, all()[random.IntN(3)], sent[random.IntN(len(sent))])
 			}
 			b.tick(b.now)
@@ -465,18 +475,19 @@ func TestLossAndReorderingHarmNobody(t *testing.T) {
 	})
 }
 
+// With five or more members, most TCP heartbeats to a member are skipped while its UDP heartbeats arrive.
 func TestOnlyALargeGroupSavesHeartbeatsWhileDatagramsArrive(t *testing.T) {
 	b := newBench(t)
 	b.say("alpha", UDP, beat)
 	b.answer("alpha", b.of("alpha"))
 	if b.datagramsSuffice(b.now, "alpha") {
-		t.Error("a small group saves heartbeats")
+		t.Error("a small group skips TCP heartbeats")
 	}
 	b.watch([]Member{{Host: "alpha"}, {Host: "b"}, {Host: "c"}, {Host: "d"}, {Host: "e"}})
 	if !b.datagramsSuffice(b.now, "alpha") {
-		t.Error("a large group saves none")
+		t.Error("a large group does not skip TCP heartbeats")
 	}
 	if b.pass(b.doubt(), []Via{Session}, "alpha"); b.datagramsSuffice(b.now, "alpha") {
-		t.Error("heartbeats are saved while no datagram arrives")
+		t.Error("TCP heartbeats are skipped although no UDP packet arrives")
 	}
 }

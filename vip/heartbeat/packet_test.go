@@ -10,6 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
+// testKeyring returns a keyring with one key per secret. Each secret is repeated to reach the minimum key length. In the tests, seal
+// encodes and signs a heartbeat packet, and open verifies and decodes it.
 func ringOf(t testing.TB, secrets ...string) keyring {
 	t.Helper()
 	list := make([][]byte, 0, len(secrets))
@@ -41,7 +43,7 @@ func TestPacketsComeBackAsTheyWere(t *testing.T) {
 			if len(b) > maxPacket || len(b) < minimumLen {
 				t.Errorf("%d bytes, want %d to %d", len(b), minimumLen, maxPacket)
 			}
-			padded := append(b, make([]byte, 46)...) // as a link pads short frames
+			padded := append(b, make([]byte, 46)...) // Ethernet pads short payloads to 46 bytes
 			got, err := ring.open(padded, p.channel)
 			if err != nil {
 				t.Fatal(err)
@@ -57,7 +59,7 @@ func TestPacketsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// Every byte is under the code: whichever is changed, the packet is not believed.
+// The HMAC covers every byte, so flipping any bit or truncating the packet must get it rejected.
 func TestAPacketWithOneWrongBitIsNotBelieved(t *testing.T) {
 	ring := ringOf(t, "k")
 	good := ring[0].seal(packet{kind: beat, channel: overUDP, counter: 9, from: "alpha", to: "beta", state: []byte("state")})
@@ -66,13 +68,13 @@ func TestAPacketWithOneWrongBitIsNotBelieved(t *testing.T) {
 			b := bytes.Clone(good)
 			b[i] ^= 1 << bit
 			if _, err := ring.open(b, overUDP); err == nil {
-				t.Errorf("byte %d, bit %d changed, and believed", i, bit)
+				t.Errorf("byte %d, bit %d changed, but the packet was accepted", i, bit)
 			}
 		}
 	}
 	for cut := range good {
 		if _, err := ring.open(good[:cut], overUDP); err == nil {
-			t.Errorf("cut to %d bytes, and believed", cut)
+			t.Errorf("cut to %d bytes, but the packet was accepted", cut)
 		}
 	}
 }
@@ -99,7 +101,7 @@ func TestWhatIsNotBelievedSaysWhy(t *testing.T) {
 				t.Errorf("error %v, want %v", err, c.want)
 			}
 			if !errors.Is(c.want, errMalformed) && got.from != "alpha" {
-				t.Errorf("the complaint names %q, want alpha", got.from)
+				t.Errorf("the reported sender is %q, want alpha", got.from)
 			}
 		})
 	}
@@ -124,6 +126,7 @@ func TestKeysThatAreNone(t *testing.T) {
 	}
 }
 
+// FuzzOpen checks that decoded fields are always within their limits, and that an accepted packet encodes to the same bytes again.
 func FuzzOpen(f *testing.F) {
 	ring, err := newKeyring([][]byte{make([]byte, minKey)})
 	if err != nil {
@@ -135,18 +138,18 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, over byte) {
 		p, err := ring.open(b, channel(over))
 		if p.from != "" && !validHost(p.from) || p.to != "" && !validHost(p.to) || len(p.state) > MaxState {
-			t.Fatalf("let through: %+v", p)
+			t.Fatalf("decoded an invalid field: %+v", p)
 		}
 		if err != nil {
 			return
 		}
 		if again := ring[0].seal(p); !bytes.Equal(again, b[:len(again)]) {
-			t.Fatalf("believed %x, which is written %x", b, again)
+			t.Fatalf("accepted %x, which encodes as %x", b, again)
 		}
 	})
 }
 
-// A stream is cut into frames at any bytes: it ends in an error or in packets, never in a panic or a huge allocation.
+// FuzzFrames reads length-prefixed frames from arbitrary bytes. readFrame must never panic or return an oversized frame.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{0, 1, 'x', 0, 0})
 	f.Add([]byte{0xff, 0xff})

@@ -10,7 +10,7 @@ import (
 
 const secretOfSamples = "this sample key protects nothing"
 
-// packetsOfRelease04 returns what release 0.4 has encoded for the samples, by label.
+// packetsOfRelease04 returns the heartbeat packets that release 0.4 encoded to produce testdata/0.4/packets.txt, by their label there.
 func packetsOfRelease04() map[string]packet {
 	sample := func(k kind, over channel) packet {
 		return packet{
@@ -26,6 +26,7 @@ func packetsOfRelease04() map[string]packet {
 	}
 }
 
+// Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must stay that of release 0.4.
 func TestPacketsOfRelease04(t *testing.T) {
 	ring := keyring{newKey([]byte(secretOfSamples))}
 	for label, want := range packetsOfRelease04() {

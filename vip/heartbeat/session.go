@@ -21,17 +21,20 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// A session is a TCP connection of frames, each with two bytes of length and one packet. The accepting side sends a challenge at once. That is
-// the greeting, which the backlog of a dying listener cannot send. The dialer answers, and sends its own challenge. After both answers, each
-// side knows that the other process is alive.
+// A session is a TCP connection that carries heartbeats between this host and another host of the group (a member). If a member closes
+// its session and refuses a new connection, it has probably crashed. Each frame consists of a two-byte length and one packet.
+//
+// In the handshake, each side proves that it is alive by echoing a nonce from the other side (a challenge). The accepting side sends
+// its challenge first, as the greeting. The kernel of a dying process may still accept a connection, but cannot send a greeting. The
+// dialer then responds, and sends its own challenge.
 
 const (
 	dialTimeout      = 250 * time.Millisecond
 	handshakeTimeout = time.Second
-	// handshakes bounds the accepted connections that have not proven themselves; more are greeted and closed.
+	// maxHandshakes limits the incoming handshakes in progress. Further connections are greeted and closed.
 	handshakes = 32
-	// idleMisses is after how many quiet intervals (but at least idleLeast) a session is given up and dialed again:
-	// TCP may need minutes to notice that a cut has healed.
+	// A session is closed and dialed again after idleMisses heartbeat intervals without a packet, but not before minIdleTimeout.
+	// Otherwise TCP could need minutes to notice that a network outage is over.
 	idleMisses = 20
 	idleLeast  = 2 * time.Second
 	redialMost = time.Second
@@ -39,27 +42,27 @@ const (
 
 func (c Config) idle() time.Duration { return max(idleMisses*c.Interval, idleLeast) }
 
-// remote is a member whose session is kept by a goroutine.
+// dialLoop controls the goroutine that keeps a session with one member.
 type remote struct {
 	address netip.AddrPort
 	stop    context.CancelFunc
-	ended   chan struct{} // capacity 1: the member ended a session that it had dialed: dial now
+	ended   chan struct{} // signalled when the member closes the session that it had dialed
 }
 
 type session struct {
 	conn        net.Conn
-	raw         rawio.Conn // of conn
+	raw         rawio.Conn // wraps conn
 	reader      *bufio.Reader
-	from        netip.Addr // without the port, because each redial has another
+	from        netip.Addr // the remote IP; the port is omitted because it changes with every connection
 	host        string
-	incarnation uint64
-	dialed      bool         // by this host
-	quiet       atomic.Int64 // nanoseconds since the last packet, in whole intervals
+	incarnation uint64       // the random ID of the member's process
+	dialed      bool         // this host opened the connection
+	quiet       atomic.Int64 // the time since the last packet, counted in whole heartbeat intervals
 }
 
-// newSession takes over a TCP connection, and closes it if it fails.
+// newSession wraps a TCP connection. On error, it closes the connection.
 func newSession(conn net.Conn) (*session, error) {
-	raw, err := rawio.New(conn.(*net.TCPConn)) //nolint:forcetypeassert // of network tcp
+	raw, err := rawio.New(conn.(*net.TCPConn)) //nolint:forcetypeassert // all callers pass a TCP connection
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -67,7 +70,7 @@ func newSession(conn net.Conn) (*session, error) {
 	return &session{conn: conn, raw: raw, reader: bufio.NewReader(raw), from: from.AddrPort().Addr().Unmap()}, nil
 }
 
-// setMembers follows what SetMembers wants. The lock is held.
+// reconcileMembers starts a dial loop for each new or moved member in d.wanted, and stops obsolete loops. The caller holds d.mu.
 func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
 	d.judge.watch(d.wanted)
 	keep := map[string]bool{}
@@ -93,7 +96,7 @@ func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
 	d.sendAll(outgoing{kind: beat})
 }
 
-// keepSession dials the member for ever, and finds out what the end of a session means.
+// keepSession connects to a member and reconnects with backoff until ctx ends. It reports refused connections to the monitor.
 func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struct{}) {
 	wait := d.cfg.Interval
 	for ctx.Err() == nil {
@@ -103,7 +106,7 @@ func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struc
 			wait = d.cfg.Interval
 			begun := time.Now()
 			if d.runSession(ctx, s) == endedByMember && time.Since(begun) > wait {
-				continue // at once: the redial is the proof
+				continue // redial at once, because the result shows whether the member has crashed
 			}
 		case proves(err):
 			d.do(func(now time.Time) { d.judge.refused(now, p.Host, err.Error()) })
@@ -117,11 +120,11 @@ func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struc
 	}
 }
 
-// errUngreeted is a connection that the member's kernel accepted and ended before the greeting.
+// errNoGreeting means that the member's kernel accepted the connection, but closed it before the greeting.
 var errUngreeted = errors.New("closed before the greeting")
 
-// proves says whether a redial shows that nobody serves the port: refused, or ended before the greeting. Timeouts and
-// errors of this host's own network show nothing.
+// indicatesCrash reports whether a dial error shows that no process serves the member's port. Timeouts and local network errors do not
+// show that.
 func proves(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errUngreeted)
 }
@@ -146,7 +149,7 @@ func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()
 	if err := d.introduce(s); err != nil {
-		_ = conn.Close() // the handshake's error counts
+		_ = conn.Close() // the handshake error is more useful
 		return nil, err
 	}
 	return s, nil
@@ -178,7 +181,7 @@ func (d *Detector) introduce(s *session) error {
 	return d.awaitAnswer(s, ours.nonce)
 }
 
-// awaitAnswer reads until the other end has proven itself; its heartbeats may come first.
+// awaitResponse reads packets until the other side has echoed the nonce. It skips heartbeats that arrive first.
 func (d *Detector) awaitAnswer(s *session, nonce [nonceBytes]byte) error {
 	for {
 		p, err := d.readPacket(s)
@@ -193,16 +196,16 @@ func (d *Detector) awaitAnswer(s *session, nonce [nonceBytes]byte) error {
 	}
 }
 
-// accept takes connections until the listener is closed.
+// acceptSessions accepts connections until the listener is closed.
 func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
-	slots := make(chan struct{}, handshakes) // a semaphore, hence more than 1
+	slots := make(chan struct{}, handshakes) // a semaphore for the handshakes in progress
 	for {
 		conn, err := d.listener.Accept()
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
-			return nil //nolint:nilerr // the end that was asked for
+			return nil //nolint:nilerr // a normal shutdown
 		case err != nil:
-			d.cfg.Log.Error("accept a session", "err", err) // out of file descriptors, which is temporary
+			d.cfg.Log.Error("accept a session", "err", err) // usually a temporary lack of file descriptors
 			if !retry.Sleep(ctx, d.cfg.Interval) {
 				return nil
 			}
@@ -216,8 +219,8 @@ func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
 		case slots <- struct{}{}:
 			running.Go(func() { d.welcome(ctx, s, func() { <-slots }) })
 		default:
-			_ = d.greet(s, [nonceBytes]byte{}) // shows that this process lives
-			_ = conn.Close()                   // a flood of connections is not worth a line
+			_ = d.greet(s, [nonceBytes]byte{}) // without a greeting, the dialer would suspect a crash
+			_ = conn.Close()                   // not logged, so that a flood cannot fill the log
 		}
 	}
 }
@@ -229,8 +232,8 @@ func (d *Detector) greet(s *session, nonce [nonceBytes]byte) error {
 	return s.write(d.seal(outgoing{kind: challenge, nonce: nonce}, overSession))
 }
 
-// welcome does the accepting part of the handshake and runs the session; proven is called when it no longer counts
-// among the handshakes.
+// serveSession performs the accepting side of the handshake, and then runs the session. It calls releaseSlot once, when the handshake
+// has succeeded or failed.
 func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	release := sync.OnceFunc(proven)
 	defer release()
@@ -243,13 +246,13 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 		err = d.awaitAnswer(s, nonce)
 	}
 	if err != nil {
-		_ = s.conn.Close() // strangers were noted when they were read
+		_ = s.conn.Close() // readPacket has already recorded any rejected packet
 		return
 	}
 	release()
 	if s.host == d.cfg.Host {
 		d.do(d.judge.selfClash)
-		_ = s.conn.Close() // reported by the judge
+		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
 	if d.runSession(ctx, s) == endedByMember {
@@ -264,7 +267,7 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 type ending int
 
 const (
-	endedHere     ending = iota // by this side: a deadline, another session, the end
+	endedHere     ending = iota // for example by a timeout, a newer session, or shutdown
 	endedByMember               // FIN or RST
 )
 
@@ -274,7 +277,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 	defer stop()
 	d.do(func(now time.Time) { d.join(now, s) })
 	reply := func(l outgoing) { d.sendSession(s, l) }
-	err := s.conn.SetDeadline(time.Time{}) // beat closes a quiet session
+	err := s.conn.SetDeadline(time.Time{}) // no deadline is needed, because sendHeartbeats closes idle sessions
 	for err == nil {
 		var p packet
 		if p, err = d.readPacket(s); err == nil && p.from == s.host {
@@ -292,16 +295,16 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 			d.judge.ended(s.host, s.incarnation)
 		}
 	})
-	_ = s.conn.Close() // its end was read already
+	_ = s.conn.Close() // the session is over, so an error does not matter
 	return end
 }
 
-// join registers a session. It replaces an older one of the same direction. The lock is held.
+// addSession registers a session, and closes an older session with the same member in the same direction. The caller holds d.mu.
 func (d *Detector) join(now time.Time, s *session) {
 	for other := range d.sessions {
 		if other.host == s.host && other.dialed == s.dialed {
 			delete(d.sessions, other)
-			_ = other.conn.Close() // its reader ends with it
+			_ = other.conn.Close() // also stops the goroutine that reads it
 		}
 	}
 	d.sessions[s] = struct{}{}
@@ -309,14 +312,15 @@ func (d *Detector) join(now time.Time, s *session) {
 	d.sendSession(s, outgoing{kind: beat})
 }
 
-// sendSession ends a session whose member has stopped reading. The reader sees all other errors itself.
+// sendSession sends a message, and closes the session if the send buffer is full because the member has stopped reading. Other errors
+// are ignored here, because runSession gets them when it reads.
 func (d *Detector) sendSession(s *session, l outgoing) {
 	if errors.Is(s.write(d.seal(l, overSession)), rawio.ErrFull) {
 		_ = s.conn.Close() // half a frame may have been sent
 	}
 }
 
-// write sends packets, each in a frame, in one segment where they fit.
+// write puts each packet into a frame, and sends all frames with one system call.
 func (s *session) write(packets ...[]byte) error {
 	var frames []byte
 	for _, p := range packets {
@@ -329,8 +333,8 @@ func (s *session) write(packets ...[]byte) error {
 	return nil
 }
 
-// readPacket reads the next packet that is to be believed. One that is not ends the session: TCP keeps frames in
-// order, so nothing after it is better.
+// readPacket reads and authenticates the next packet. An invalid packet ends the session, because the rest of the stream cannot be
+// trusted either.
 func (d *Detector) readPacket(s *session) (packet, error) {
 	b, err := readFrame(s.reader)
 	if err != nil {
@@ -360,7 +364,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// closedByMember distinguishes a FIN or RST from a deadline, from what this side closed, and from bytes that are not a frame.
+// closedByMember reports whether a read error was caused by a FIN or RST, rather than by a timeout, a local close or an invalid frame.
 func closedByMember(err error) bool {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
 		return false

@@ -7,38 +7,40 @@ import (
 	"time"
 )
 
-// Stranger is a source of rejected packets.
+// RejectedSender is a source of heartbeat packets that this host has rejected, for example because they were signed with another key.
 type Stranger struct {
+	// Detector is the path on which the packets arrived, for example "udp".
 	Detector Via `json:"detector"`
-	// From is the address that they came from.
+	// From is the sender's IP or MAC address.
 	From string `json:"from"`
-	// Claims is the name that they bear; nothing proves it. Empty for what is not a packet of ours.
+	// Claims is the unverified host name in the packets. It is empty if they could not be parsed.
 	Claims string `json:"claims,omitempty"`
 	Reason string `json:"reason"`
-	// Count is how many there were, First and Last when.
+	// Count is the number of rejected packets. First and Last are the times of the first and the last packet.
 	Count uint64    `json:"count"`
 	First time.Time `json:"first"`
 	Last  time.Time `json:"last"`
 }
 
 const (
-	// maxStrangers bounds the memory that forged sources can fill. Beyond it the least recent one is dropped.
+	// maxRejectedSenders limits the memory that forged source addresses can use. The least recently seen sender is evicted.
 	maxStrangers = 32
-	// strangerLog is the least time between two lines about one stranger.
+	// rejectionLogInterval is the minimum time between two log lines about the same sender.
 	strangerLog = 10 * time.Minute
-	// strangerBurst bounds the lines about new strangers in strangerLog.
+	// rejectionLogBurst is the maximum number of log lines about all senders within rejectionLogInterval.
 	strangerBurst = 8
-	// unknownHostGrace is how long an authentic host may stay unknown until it is reported: it may have been started a
-	// moment before SetMembers names it.
+	// unknownHostGrace delays the log line about an unknown host that has the right key. That host may have just started, and SetMembers
+	// may list it a moment later.
 	unknownHostGrace = 10 * time.Second
 )
 
 const noMember = "authentic, but no member has this name"
 
+// rejectionLog counts rejected packets by sender, and logs them at a limited rate.
 type strangers struct {
 	log *slog.Logger
 
-	mu    sync.Mutex // guards the rest
+	mu    sync.Mutex // guards the fields below
 	known []*known
 	since time.Time
 	lines int
@@ -51,7 +53,7 @@ type known struct {
 
 func newStrangers(log *slog.Logger) *strangers { return &strangers{log: log} }
 
-// note counts the packet, and reports a new stranger at once.
+// record counts a rejected packet, and logs it if the rate limits allow.
 func (s *strangers) note(n Stranger, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,22 +12,22 @@ import (
 	"headgate/internal/rawio"
 )
 
-// listen opens the TCP and the UDP socket on one port.
+// listen opens a TCP and a UDP socket on the same port. Both receive heartbeats from the other hosts of the group (the members).
 func (d *Detector) listen() error {
 	lc := net.ListenConfig{}
-	lc.SetMultipathTCP(false)   // the end of a session must be the end of its one connection
-	ctx := context.Background() //nolint:forbidigo // an address that needs no look-up
+	lc.SetMultipathTCP(false)   // crash detection relies on a session being a single TCP connection
+	ctx := context.Background() //nolint:forbidigo // listening on an IP address does not block
 	at := d.cfg.Listen
 	tcp, err := lc.Listen(ctx, "tcp", at.String())
 	if err != nil {
 		return taken(fmt.Errorf("listen for sessions on %s: %w", at, err))
 	}
-	d.listener = tcp.(*net.TCPListener) //nolint:forcetypeassert // of network tcp
+	d.listener = tcp.(*net.TCPListener) //nolint:forcetypeassert // the network is "tcp"
 	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String())
 	if err != nil {
 		return taken(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
 	}
-	d.udp = udp.(*net.UDPConn) //nolint:forcetypeassert // of network udp
+	d.udp = udp.(*net.UDPConn) //nolint:forcetypeassert // the network is "udp"
 	if d.datagrams, err = rawio.New(d.udp); err != nil {
 		return errors.Join(err, d.Close())
 	}
@@ -45,12 +45,12 @@ func taken(err error) error {
 }
 
 func (d *Detector) receiveUDP(ctx context.Context) error {
-	buffer := make([]byte, maxPacket+1) // what is longer is not one of ours
+	buffer := make([]byte, maxPacket+1) // a valid packet is never longer than maxPacketBytes
 	for {
 		n, from, err := d.datagrams.ReadFrom(buffer)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
-			return nil //nolint:nilerr // the end that was asked for
+			return nil //nolint:nilerr // a normal shutdown
 		case err != nil && !isTemporary(err):
 			return fmt.Errorf("read UDP heartbeats: %w", err)
 		case err != nil:
@@ -60,7 +60,7 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 	}
 }
 
-// isTemporary tells temporary errors from those of the socket.
+// isTemporary reports whether the socket can still be used after the read error.
 func isTemporary(err error) bool {
 	var timeout net.Error
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) ||
@@ -68,11 +68,11 @@ func isTemporary(err error) bool {
 }
 
 func (d *Detector) sendUDP(to netip.AddrPort, l outgoing) {
-	_ = d.datagrams.SendTo(d.seal(l, overUDP), to) // a lost heartbeat is what the member judges by
+	_ = d.datagrams.SendTo(d.seal(l, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
 }
 
-// receive takes the bytes of one packet: complains of those that are not to be believed, answers challenges through
-// reply, and hands the rest to the judge.
+// receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
+// the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
 func (d *Detector) receive(via Via, over channel, b []byte, from fmt.Stringer, reply func(outgoing)) {
 	p, err := d.keys.Load().open(b, over)
 	if err != nil {
@@ -82,9 +82,11 @@ func (d *Detector) receive(via Via, over channel, b []byte, from fmt.Stringer, r
 	d.believe(via, p, from, reply)
 }
 
+// handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
+// asks this host to prove that it is alive, it first echoes the nonce through reply.
 func (d *Detector) believe(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
-		return // our own broadcast, brought back by a bridge
+		return // this process's own broadcast, reflected by a bridge
 	}
 	d.do(func(now time.Time) {
 		if p.kind == challenge && p.to == d.cfg.Host && d.answers.allow(now) {
@@ -101,10 +103,10 @@ func (d *Detector) believe(via Via, p packet, from fmt.Stringer, reply func(outg
 	})
 }
 
-// answersPerSecond bounds what replayed challenges can make this host send.
+// maxResponsesPerSecond limits the traffic that an attacker can cause by replaying challenges.
 const answersPerSecond = 1000
 
-// limiter allows answersPerSecond in any second that begins with the first of them.
+// limiter enforces maxResponsesPerSecond with a fixed window of one second.
 type limiter struct {
 	since time.Time
 	count int

@@ -9,12 +9,13 @@ import (
 	"headgate/internal/retry"
 )
 
-// reconcile applies the decisions to the kernel. An address is added before it is announced, and removed before its loss is published.
+// reconcile makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
+// announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
 func (m *machine) reconcile(now time.Time) {
 	if m.fresh && slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return u.state == Init }) {
-		return // leave the previous run's addresses alone until their owner is clear
+		return // just started: keep the previous process's addresses until it is clear who owns them
 	}
-	const passes = 2 // the second pass removes what the kernel refused in the first
+	const passes = 2 // if the kernel refuses part of a VIP, the second pass removes the rest of that VIP
 	for range passes {
 		if !m.pass(now) {
 			return
@@ -27,7 +28,7 @@ func (m *machine) pass(now time.Time) bool {
 	desired := m.desired()
 	lifetime := m.wantedLifetime()
 	changed := m.tried == nil || !sameAddresses(desired, m.tried) || lifetime != m.triedLifetime
-	// A step shortly before the time of a refresh does it, which saves a wake-up.
+	// Dividing by one more makes a refresh due slightly early. A step that runs anyway can then do it, which saves a wake-up.
 	due := m.failed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshes+1)))
 	m.dirty = m.dirty && m.lacks(desired)
 	if !changed && (!due && !m.dirty || now.Before(m.retryAt)) {
@@ -41,10 +42,12 @@ func (m *machine) pass(now time.Time) bool {
 	return true
 }
 
-// refreshes is how often an address is at least refreshed within its lifetime.
+// refreshesPerLifetime is the minimum number of refreshes within the lifetime of an address. Addresses have a limited lifetime, so
+// that the kernel removes them if this process dies.
 const refreshes = 6
 
-// desired returns the same slice until a VIP comes or goes, because it may hold a thousand addresses and is called at each event.
+// desiredAddresses returns the addresses that should be on this host's interfaces. The result is cached until a VIP is gained or lost,
+// because it may hold a thousand addresses and is needed for every event.
 func (m *machine) desired() []Address {
 	if m.wanted == nil {
 		m.wanted = []Address{}
@@ -62,7 +65,8 @@ func sameAddresses(a, b []Address) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
-// wantedLifetime is long while no other host could take over, so that a restart loses no address.
+// wantedLifetime returns the lifetime for the addresses. It is short if a member could take over. Otherwise it is long, so that the
+// addresses survive a restart of this process.
 func (m *machine) wantedLifetime() time.Duration {
 	for _, p := range m.members {
 		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving && m.sharesLink(p) {
@@ -72,14 +76,15 @@ func (m *machine) wantedLifetime() time.Duration {
 	return m.Timing.Lasting
 }
 
-// sharesLink is false for a member that has none of this host's VIPs of ARP, such as one in another subnet.
+// sharesLink reports whether the member is configured for any of this host's ARP VIPs. A member in another subnet is not. The result
+// is also true if this host has no ARP VIPs.
 func (m *machine) sharesLink(p *member) bool {
 	byARP := func(u *vipState) bool { return !u.Mode.BGP() }
 	return !slices.ContainsFunc(m.vipStates, byARP) ||
 		slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return byARP(u) && p.state.find(u.id) != nil })
 }
 
-// lacks reports that the kernel lost an address that it should hold.
+// isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
 func (m *machine) lacks(desired []Address) bool {
 	held, err := m.Kernel.Held()
 	return err == nil && slices.ContainsFunc(desired, lackedBy(held))
@@ -95,7 +100,7 @@ func (m *machine) readd(now time.Time) {
 	}
 }
 
-// kernelRetry is the time between two attempts while the kernel refuses.
+// kernelRetryDelay is the time between two attempts while the kernel refuses an address change.
 const kernelRetry = 100 * time.Millisecond
 
 func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration) {
@@ -120,7 +125,7 @@ func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration
 	m.watch()
 }
 
-// refused gives up the VIPs whose addresses the kernel did not accept. The others stay.
+// handleKernelError gives up the VIPs whose addresses the kernel did not accept, and blocks them with a backoff. Other VIPs stay.
 func (m *machine) refused(now time.Time, err error) {
 	m.linksStale = true
 	held, heldErr := m.Kernel.Held()
@@ -156,8 +161,8 @@ func (m *machine) announce(u *vipState) {
 	}
 }
 
-// finish completes the stop once all VIPs are handed over, or the time is up. VIPs that no member could take stay in the kernel for
-// Timing.Lasting, so that the next start can adopt them.
+// finishStop completes a shutdown once all VIPs are handed over, or after Timing.StopTimeout. If no member could take the VIPs, they
+// stay in the kernel for Timing.LongLifetime, so that the next process can adopt them.
 func (m *machine) finish(now time.Time) {
 	if m.stopping.IsZero() || m.stopped {
 		return
@@ -200,6 +205,7 @@ func (m *machine) publish(now time.Time) {
 	m.Publisher.Publish(msg.encode())
 }
 
+// buildMessage describes this host for the members: its health, and one entry per VIP.
 func (m *machine) message(now time.Time) *message {
 	msg := &message{
 		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stopping.IsZero(),
@@ -224,7 +230,7 @@ func (m *machine) message(now time.Time) *message {
 				e.Offered = hostID(u.offer.to)
 			}
 		} else if m.drainsConnections(u, now) {
-			e.Offered = hostID(m.Host)
+			e.Offered = hostID(m.Host) // in the wire format, an offer to itself means that the host drains old connections
 		}
 		msg.Entries = append(msg.Entries, e)
 	}
@@ -237,6 +243,7 @@ func (m *machine) message(now time.Time) *message {
 // hardwareBytes is the length of an Ethernet address.
 const hardwareBytes = 6
 
+// claimOf tells the members whether this host owns the VIP, still has it from its previous process, or is about to take it.
 func (m *machine) claim(u *vipState) claimState {
 	switch {
 	case u.state == Active:
@@ -249,7 +256,7 @@ func (m *machine) claim(u *vipState) claimState {
 	return claimNone
 }
 
-// next is the earliest time at which something is due without an event.
+// nextWakeup returns when the state machine must run again if no event arrives.
 func (m *machine) next(now time.Time) time.Time {
 	next := now.Add(maxSleep)
 	sooner := func(t time.Time) {
@@ -280,6 +287,7 @@ func (m *machine) next(now time.Time) time.Time {
 			sooner(u.checkAt)
 		}
 		if u.state == Backup && !u.freeSince.IsZero() {
+			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart.
 			for rank := range time.Duration(MaxHosts) {
 				if at := u.freeSince.Add(rank * claimStep); at.After(now) {
 					sooner(at)

@@ -6,66 +6,70 @@ import (
 	"time"
 )
 
-// Mode is how the network learns where a VIP is.
+// Mode is how a virtual IP address (VIP) is announced to the network.
 type Mode string
 
 // The modes.
 const (
-	ByARP   Mode = ""          // its owner answers ARP and NDP for it
-	ByOwner Mode = "bgp-owner" // its owner announces it by BGP
+	ByARP   Mode = ""          // the one host that owns the VIP responds to ARP and NDP for it
+	ByOwner Mode = "bgp-owner" // the one host that owns the VIP announces it by BGP
 	ByAll   Mode = "bgp-all"   // all healthy hosts announce it by BGP, and the routers spread the connections (ECMP)
 )
 
-// BGP reports whether routers are told where the VIP is. Such a VIP never reaches Kernel or Wire: every host accepts its packets all the time.
+// BGP reports whether the VIP is announced by BGP. Every host accepts packets for such a VIP all the time, so this package neither
+// adds its addresses to an interface nor sends ARP for them.
 func (m Mode) BGP() bool { return m != ByARP }
 
 // Routers announces addresses by BGP. Its methods are called from the goroutine of Run, and must not block.
 type Routers interface {
-	// Announce replaces the set of announced addresses. The first call follows the start-up wait.
+	// Announce replaces the set of announced addresses. It is first called once this host has waited for the other hosts at start-up.
 	Announce(addresses []netip.Addr)
-	// Path is asked again after Config.RoutersChanged.
+	// Path returns the current state of an address. The result is cached until Config.RoutersChanged signals a change.
 	Path(address netip.Addr) Path
 }
 
-// Path is what this host can do for an address of BGP. For an address of ARP, only WithARP and Impeded count.
+// Path describes whether this host can announce and serve an address by BGP. In the mode ByARP, only WithARP and Impeded are used.
 type Path struct {
-	Refusal    string // why the kernel does not accept its packets; "" if it does
-	Excluded   bool   // the advertisements leave it to other hosts
-	Connected  bool   // an established session would carry it
-	KernelOnly bool   // the kernel forwards all its ports, so it needs no proxy
-	WithARP    bool   // the host that answers ARP or NDP for it also announces it by BGP
-	Impeded    bool   // routers may not reach this host, so it serves the address only if no better host can: see Config.Impeded
+	Refusal    string // why the kernel does not accept packets for the address; "" if it does
+	Excluded   bool   // the configured advertisements select only other hosts
+	Connected  bool   // there is an established BGP session on which the address would be announced
+	KernelOnly bool   // the kernel forwards all ports of the address, so it works without the proxy
+	WithARP    bool   // the host that responds to ARP or NDP for the address also announces it by BGP
+	Impeded    bool   // routers may be unable to reach this host, so other hosts are preferred
 }
 
-// overlap is how long routers get to act on an update. An old owner announces for so long beside the new one, because its withdrawal must not
-// overtake the announcement. A host that stops stays for so long after its withdrawal.
+// convergenceTime is the time that routers get to process an update. After a handover, the old owner keeps announcing the VIP for this
+// long, so that its withdrawal cannot overtake the new owner's announcement. A host that shuts down keeps running for this long after
+// its withdrawal.
 const overlap = 300 * time.Millisecond
 
-// extent is how much of a VIP is announced.
+// announceScope says which addresses of a VIP this host announces.
 type extent int
 
 const (
-	nothing extent = iota
-	kernelOnly
+	nothing    extent = iota
+	kernelOnly        // only the addresses that work without the proxy
 	everything
 )
 
 // bgpState is the part of a VIP's state that only BGP needs.
 type bgpState struct {
-	path       Path // Excluded if all addresses are, Connected, KernelOnly and Impeded if any is
-	kernelOnly []netip.Addr
-	withARP    []netip.Addr // of a VIP of ARP: the addresses that its owner also announces by BGP
+	// path combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set for
+	// any address.
+	path       Path
+	kernelOnly []netip.Addr // the addresses with Path.KernelOnly
+	withARP    []netip.Addr // the addresses with Path.WithARP
 	extent     extent
-	lingers    time.Time // until when it is still announced after a handover
+	lingers    time.Time // the VIP is still announced until this time after a handover
 	withdrawn  time.Time
 
-	joining time.Time // since when this host prepares to announce it; zero if it does not
-	leaving time.Time // since when other hosts serve it better; zero if none does
-	gaveWay bool      // it was withdrawn because of this host's grade, and not announced since
-	servers []Server  // as last passed to Config.Serve; never changed
+	joining time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
+	leaving time.Time // when better hosts began to serve the VIP; zero if there are none
+	gaveWay bool      // the VIP was withdrawn because of this host's health, and has not been announced since
+	servers []Server  // the list that was last passed to Config.Serve; must not be modified
 }
 
-// readPaths caches what Routers knows, because a VIP may have a thousand addresses.
+// readPaths caches the results of Routers.Path, because a VIP may have a thousand addresses.
 func (m *machine) readPaths(u *vipState) {
 	all := Path{Excluded: len(u.Addresses) > 0}
 	u.bgp.kernelOnly = nil
@@ -85,7 +89,7 @@ func (m *machine) readPaths(u *vipState) {
 	u.bgp.path = all
 }
 
-// readPathsOfARP is readPaths for a VIP of ARP. A missing session is no obstacle for it, because clients on the link need none.
+// readARPPaths is readPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
 func (m *machine) readPathsOfARP(u *vipState) {
 	u.bgp.path = Path{}
 	u.bgp.withARP = nil
@@ -97,13 +101,14 @@ func (m *machine) readPathsOfARP(u *vipState) {
 	}
 }
 
-// updateImpeded combines the two reasons why a VIP is impeded: a setting of this host, and its way to the routers.
+// updateImpeded marks a VIP that this host cannot fully serve, either according to Config.Impeded or according to its BGP path.
 func (m *machine) updateImpeded(u *vipState) {
 	u.impeded = slices.Contains(m.Impeded, u.Name) || u.bgp.path.Impeded
 }
 
-// pathObstacle says why this host cannot announce the VIP; "" if it can. A host without a session keeps the VIP unless another one can take
-// it: a router that restarts gracefully then gets its routes back with the session. A host that is alone takes it for the same reason.
+// pathObstacle returns why this host cannot announce the VIP, or "" if it can. A missing BGP session is tolerated if this host runs
+// alone, or if it has the VIP and no other host could take it. A router that restarts gracefully then gets the routes back as soon as
+// the session returns.
 func (m *machine) pathObstacle(u *vipState) string {
 	switch p := u.bgp.path; {
 	case p.Excluded:
@@ -116,7 +121,7 @@ func (m *machine) pathObstacle(u *vipState) string {
 	return "no BGP session carries it: see 'headgate bgp status'"
 }
 
-// anotherCan reports whether a live member could serve the VIP.
+// anotherHostCanServe reports whether another live host of the group could serve the VIP.
 func (m *machine) anotherCan(u *vipState) bool {
 	for _, p := range m.members {
 		if p.alive && p.can(p.state.find(u.id)) {
@@ -126,8 +131,9 @@ func (m *machine) anotherCan(u *vipState) bool {
 	return false
 }
 
-// extentOf withdraws what needs a dead proxy at once, even if no other host can serve it. A proxy that is only silent may still serve, as on a
-// busy machine, so it keeps its addresses while no ready host has them.
+// wantedScope decides which addresses of the VIP to announce. If the proxy is dead, addresses that need it are withdrawn at once, even
+// if no other host can serve them. A proxy that is merely unresponsive, for example on a busy machine, may still serve clients. So its
+// addresses stay announced until a ready host announces them.
 func (m *machine) extentOf(u *vipState, now time.Time) extent {
 	switch {
 	case u.onLink() && len(u.bgp.withARP) > 0:
@@ -145,7 +151,7 @@ func (m *machine) extentOf(u *vipState, now time.Time) extent {
 // advertise passes the announced addresses to Routers if they may have changed.
 func (m *machine) advertise(now time.Time) {
 	if m.Routers == nil || !m.settled && m.advertised == nil {
-		return // routers that kept the routes of the previous run would drop them
+		return // still starting: an empty announcement would make routers drop the routes of the previous process
 	}
 	for _, u := range m.vipStates {
 		if e := m.extentOf(u, now); e != u.bgp.extent {
@@ -189,7 +195,7 @@ func (u *vipState) converging(now time.Time) bool {
 	return u.state != Active && (u.bgp.extent != nothing || now.Before(u.bgp.withdrawn.Add(overlap)))
 }
 
-// deadlines are the times at which something may be due.
+// deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.
 func (b *bgpState) deadlines() [4]time.Time {
 	return [...]time.Time{b.lingers, b.withdrawn.Add(overlap), b.joining.Add(joinDelay), b.leaving.Add(leaveDelay)}
 }

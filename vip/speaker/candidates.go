@@ -8,7 +8,7 @@ import (
 	"headgate/vip/served"
 )
 
-// obstacle says why this host cannot own the VIP, apart from the state of the proxy; "" if it can.
+// obstacle returns why this host cannot own the virtual IP (VIP), or "" if it can. The health of the proxy is checked elsewhere.
 func (m *machine) obstacle(u *vipState, now time.Time) string {
 	for _, name := range u.interfaces {
 		switch l := m.links[name]; {
@@ -31,7 +31,8 @@ func (m *machine) obstacle(u *vipState, now time.Time) string {
 	return ""
 }
 
-// candidates are this host and the live members that have the VIP. One that ignored an offer is not ready for a while.
+// candidates lists the hosts that take part in the election of the VIP's owner: this host, and the other live hosts (members) that are
+// configured for the VIP. A member that has ignored a handover offer counts as not ready for a while.
 func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.self(u, now)}
 	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(u))
@@ -52,10 +53,11 @@ func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
 	return list
 }
 
-// setLevels sets the level of each candidate to the number of ready hosts that serve better. Both lists have the same order.
+// setLevels sets the Level of each candidate to the number of ready hosts that are healthier or have a newer configuration, so 0 is
+// the best level. hosts[i] describes candidates[i].
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	if !slices.ContainsFunc(hosts, func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }) {
-		return // the usual case needs no comparison of all pairs
+		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0
 	}
 	for i := range hosts {
 		for j := range hosts {
@@ -66,7 +68,7 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	}
 }
 
-// self is this host as a candidate.
+// ownCandidate returns this host as a candidate.
 func (m *machine) self(u *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
 		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
@@ -74,11 +76,14 @@ func (m *machine) self(u *vipState, now time.Time) election.Candidate {
 	}
 }
 
-// strongest returns the live member with the strongest claim to the VIP, and its entry; nil if no member owns it.
+// strongestLiveOwner is like strongestOwner, for all live members.
 func (m *machine) strongest(u *vipState) (*member, *entry) {
 	return m.owning(u, func(p *member) bool { return p.alive })
 }
 
+// strongestOwner returns the member that reports owning the VIP, with its entry for the VIP, or nil if there is none. It considers
+// only members for which include is true. If several report ownership, the highest term wins, and then the election rank. The term is
+// a counter that rises with each change of owner.
 func (m *machine) owning(u *vipState, which func(*member) bool) (*member, *entry) {
 	var best *member
 	var claimed *entry
@@ -95,7 +100,7 @@ func (m *machine) owning(u *vipState, which func(*member) bool) (*member, *entry
 	return best, claimed
 }
 
-// better reports whether the member has the better rank than another host.
+// ranksBefore reports whether peer ranks before the other host in the election.
 func better(u *vipState, p *member, e *entry, other election.Host, priority uint8) bool {
 	return election.Better(u.Name, election.Candidate{Host: p.host, Priority: e.Priority}, election.Candidate{Host: other, Priority: priority})
 }
