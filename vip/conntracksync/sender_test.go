@@ -16,7 +16,9 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// sweepLab is a sender with a table of its own, and the Edge of a host with one address. A flow is named by its client's port.
+// sweepLab tests the sender's sweeps, which periodically list the conntrack table and replicate its flows to other hosts. The sender
+// has a real table in its own network namespace. sweepLab is also its fake Edge, and reports a single virtual IP address (VIP). The
+// tests identify a flow by its client port.
 type sweepLab struct {
 	*testing.T
 	Edge
@@ -25,7 +27,7 @@ type sweepLab struct {
 	socket  *nfnetlink.Socket
 	now     time.Time
 	carries bool
-	rests   int
+	rests   int // how often the table has yielded, which it does once per 32 entries
 }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
@@ -62,7 +64,7 @@ func (l *sweepLab) must(err error) {
 	}
 }
 
-// deactivate does to all flows what a FIN does to the mark.
+// clearActiveMarks removes the bit conntrack.Active from the marks of all flows, as a FIN would. Ordinary sweeps do not list such flows.
 func (l *sweepLab) deactivate() {
 	const change, list, original, mark = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 + 1, 1, 8
 	var tuples []nfnetlink.Attributes
@@ -75,7 +77,8 @@ func (l *sweepLab) deactivate() {
 	}
 }
 
-// expect checks the records of flows that a sweep sends after some time, such as "P1" for a put of flow 1.
+// expectSweep advances the clock, runs a sweep, and checks the records that it sends. "P1" is a put of flow 1, and "D2" a delete of
+// flow 2.
 func (l *sweepLab) expect(after time.Duration, want ...string) {
 	l.Helper()
 	l.now, l.link.queue = l.now.Add(after), nil
@@ -99,8 +102,10 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l.must(table.Add(flowFrom(3)))
 	l.deactivate()
 	l.must(errors.Join(table.Delete(flowFrom(2).Key), table.Add(flowFrom(4))))
-	l.expect(sweepInterval, "D2", "P4") // it asks for flow 1, and does not list flow 3
+	// Flows 1 and 3 are now half closed and no longer listed. Flow 1 was replicated before, so the sweep looks it up and keeps its copy.
+	l.expect(sweepInterval, "D2", "P4")
 	l.expect(sweepInterval)
+	// When the copy of flow 1 is about to expire, it is renewed. A full snapshot also finds flow 3.
 	l.sender.copies[flowFrom(1).Key] = l.now
 	l.expect(sweepInterval, "P1")
 	l.expect(snapshotInterval, "P1", "P3", "P4")
@@ -113,6 +118,6 @@ func TestAStandbyHostListsNoFlows(t *testing.T) {
 	}
 	l.carries, l.rests = false, 0
 	if l.expect(0); l.rests > 0 {
-		t.Errorf("the table has rested %d times, so it has read the flows", l.rests)
+		t.Errorf("the table has yielded %d times, so it has read the flows", l.rests)
 	}
 }

@@ -8,11 +8,14 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Routers send the client's FIN to one host and the pod's to another. Both tell the home at the same moment.
+// If all hosts serve an address, routers may send the client's FIN to one host and the pod's FIN to another. Both hosts report their
+// FIN to the flow's home, the host that allocated its source port. The home must close the conntrack entry even if it processes both
+// reports concurrently. The test repeats this with many flows to provoke the race.
 func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 	netns.Require(t)
 	const flows = 500
 	home, c := netns.New(t), New(Config{})
+	// Each of the two receivers has its own handle on the same kernel table.
 	var tables [2]*conntrack.Table
 	for i := range tables {
 		if err := home.Do(func() (err error) { tables[i], err = conntrack.Open(func() {}); return err }); err != nil {

@@ -1,16 +1,17 @@
-// Package drain drains established TCP connections after a planned move of a VIP. On the new owner, nftables forwards packets without a local
-// socket to the old owner. The old owner keeps the VIP on its loopback interface and answers the clients directly. All kernel state expires by
-// itself. The package decides nothing; daemon/vipd runs it.
+// Package drain keeps established TCP connections alive after a planned move of a virtual IP address (VIP) between hosts. On the new
+// owner, nftables forwards packets without a local socket to the old owner. The old owner keeps the VIP on its loopback interface, and
+// responds to the clients directly. All kernel state expires by itself. The caller, daemon/vipd, decides when to drain.
 //
-// A client's packet reaches the new owner. A prerouting rule matches TCP packets, other than a first SYN, for which the socket lookup finds at
-// most a listener. It sends a copy to another host's hardware address, changing only the hop limit, and drops the original. That host finds
-// the socket, because it has the VIP on its loopback. It neither answers ARP for the VIP (arp_ignore) nor uses it in requests (arp_announce);
-// IPv6 behaves so by default. If several hosts may have the connection, they form a [Ring].
+// In detail, a prerouting rule on the new owner matches TCP packets, other than an initial SYN, that belong to no local connection. It
+// sends a duplicate to the old owner's hardware address, changing only the hop limit, and drops the original. The old owner finds the
+// socket, because it still has the VIP. It neither replies to ARP for the VIP (arp_ignore) nor uses the VIP in ARP requests
+// (arp_announce). IPv6 behaves like this by default. If several hosts may have the connection, they form a [Ring].
 //
-// The hosts must be on one Ethernet. The proxy must listen on the wildcard address, because a listener on the VIP cannot be told from a
-// connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets out.
+// The hosts must be on one Ethernet segment. nginx must listen on the wildcard address, because the rule cannot distinguish a listener
+// on the VIP from a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets
+// out.
 //
-// Routers may send the packets of an address that BGP announces to any host, at any time. For those, the ring goes through a [Tunnel].
+// If an address is announced over BGP, routers may send its packets to any host at any time. The ring for such addresses uses a [Tunnel].
 package drain
 
 import (
@@ -34,46 +35,47 @@ import (
 // MaxKeep is the longest time for which connections are drained.
 const MaxKeep = 24 * time.Hour
 
-// loopback is where the old owner has the VIP.
+// loopback is the interface on which the old owner keeps a VIP.
 const loopback = "lo"
 
-// ErrElsewhere says that the old owner is not on a network of this host.
+// ErrNotOnLink is returned if the old owner is not on a directly connected network.
 var ErrElsewhere = errors.New("the old owner is not on the same Ethernet")
 
-// Config is what Flows need.
+// Config configures a Drainer.
 type Config struct {
-	StateFile  string       // lists the addresses on the loopback; like that of addr.Config, but a separate file
-	Interfaces []string     // the interfaces of the VIPs, whose ARP settings are set or reported
+	StateFile  string       // records the addresses added to the loopback; must not be shared with another addr.Set
+	Interfaces []string     // the interfaces of the VIPs, whose ARP sysctls Keep corrects
 	Log        *slog.Logger // required
-	Rest       func()       // as that of addr.Config
+	Rest       func()       // called during bulk work, so that more urgent goroutines can run
 }
 
-// Flows is this host's connection draining, in both roles. Its methods may be called from any goroutine. They act in the network namespace of
-// the calling thread, which must be that of New.
+// Drainer manages this host's connection draining in both roles: forwarding packets as a new owner, and keeping VIPs as an old owner.
+// It is safe for concurrent use, but must be called from the network namespace in which New ran.
 type Flows struct {
 	log        *slog.Logger
 	interfaces []string
 	routes     *netlink.Handle
 	loopback   *addr.Set
-	wake       chan struct{} // capacity 1: one token is enough to look again
+	wake       chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	socket    socket
-	kept      map[netip.Addr]time.Time
-	guards    map[netip.Addr]time.Time // what the tables' sets of kept VIPs hold
+	kept      map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
+	guards    map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
 	forwarded map[netip.Addr]target
-	tables    map[string]bool // by family: the table is there, and this process has written it
+	tables    map[string]bool // by family: whether the table exists and this process has written it
 }
 
-// target is where the flows of a VIP are sent on.
+// target is the host to which the packets of a VIP are forwarded.
 type target struct {
 	host  netip.Addr // without zone
-	index int        // of the interface
+	index int
 	ring  Ring
 	until time.Time
 }
 
-// New adopts what a previous process left, which lasts until its deadlines. The caller must call Close, which changes nothing in the kernel.
+// New returns a Drainer that takes over the kernel state of a previous process, with its deadlines. The caller must call Close, which
+// leaves the kernel state in place.
 func New(c Config) (*Flows, error) {
 	routes, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -123,7 +125,7 @@ func (f *Flows) adopt() error {
 		if len(f.guardsOf(fam)) == 0 {
 			continue
 		}
-		// The table may be from a release without copies.
+		// Rewrite the table, because an older release may have written it without the rules for packet copies (see Ring.Copies).
 		if err := f.install(fam, f.of(fam)); err != nil {
 			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -131,8 +133,8 @@ func (f *Flows) adopt() error {
 	return nil
 }
 
-// Available says whether this host could forward flows of such a VIP: nil, or the reason why not, with what is
-// missing. It tries in the kernel and leaves nothing behind.
+// Available returns nil if the kernel can forward packets for the VIP's address family, and otherwise an error that names the missing
+// feature. It tests this with a temporary nftables table.
 func (f *Flows) Available(vip netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
@@ -144,24 +146,28 @@ func (f *Flows) Available(vip netip.Addr) error {
 // Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
 // chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
 type Ring struct {
-	Hosts int // this one included, at most [MaxHosts]
-	// Copies means that all hosts but the owner have called Keep for the VIP, and so recognize a copy.
+	Hosts int // the number of hosts including this one, at most [MaxHosts]
+	// Copies allows packet copies. A host that is unsure whether a packet is its own then processes the packet, and also sends a marked
+	// copy around the ring. Set it only if all hosts except the owner have called Keep, because other hosts would reset the connection.
 	Copies bool
-	// Take is a new number for each planned move to this host. It tells connections that began since then from older ones in TIME_WAIT. It is
-	// 0 if this host does not own the VIPs, or did not get them from another host.
+	// TakeoverID is a new number for each planned move to this host. It distinguishes the connections opened since that move from older
+	// ones in TIME_WAIT. It is 0 if this host does not own the VIPs, or did not receive them from another host.
 	Take uint32
 }
 
-// Forward is Pass along a chain.
+// Forward calls ForwardInRing with the zero Ring, so that packets follow the chain of previous owners.
 func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) error {
 	return f.Pass(vips, old, Ring{}, until)
 }
 
-// Pass forwards TCP packets for the VIPs that have no local socket to another host, until the deadline, at most [MaxKeep] from now. old is
-// that host's address in a shared network, of the VIPs' family. A link-local one has this host's interface as its zone, and is written as
-// IPv4-mapped if it is IPv4. Another call changes host and deadline atomically. The error wraps [ErrElsewhere] if the host is not on the link.
+// ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxKeep] away.
+// A further call replaces the host and the deadline atomically.
 //
-// A packet that no host of the ring knows returns to the first one, which answers it as usual.
+// oldOwner is the other host's address on a shared network, in the same family as the VIPs. A link-local address needs this host's
+// interface as its zone, so a link-local IPv4 address must be IPv4-mapped. The error wraps [ErrNotOnLink] if the host is behind a
+// router.
+//
+// A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Ring, until time.Time) error {
 	if c.Hosts > MaxHosts {
 		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", c.Hosts, MaxHosts)
@@ -196,7 +202,8 @@ func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Ring, until time.Time)
 	return f.install(fam, next)
 }
 
-// put replaces the targets of some VIPs in an existing table, at no cost for the others. If it returns false, the whole table must be written.
+// updateTargets changes the targets of some VIPs in the existing table, without touching the other entries. If it returns false, the
+// caller must rewrite the whole table.
 func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 	if !f.tables[fam.name] && len(f.of(fam)) == 0 {
 		return false
@@ -265,14 +272,14 @@ func (f *Flows) install(fam family, next map[netip.Addr]target) error {
 	return nil
 }
 
-// link finds the interface that the old owner is on.
+// interfaceTo returns the index of the interface that leads to the old owner.
 func (f *Flows) link(old netip.Addr) (int, error) {
 	if zone := old.Zone(); zone != "" {
 		l, err := f.routes.LinkByName(zone)
 		if err != nil {
 			return 0, fmt.Errorf("interface of the old owner %s: %w", old, err)
 		}
-		if ip := old.Unmap(); ip.Is4() { // the kernel would send it to the default gateway
+		if ip := old.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
 			route := &netlink.Route{LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(ip.AsSlice())}
 			if err := f.routes.RouteReplace(route); err != nil {
 				return 0, fmt.Errorf("route to the old owner %s: %w", old, err)
@@ -298,9 +305,9 @@ func (f *Flows) link(old netip.Addr) (int, error) {
 	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", old, ErrElsewhere)
 }
 
-// Own returns the addresses at which other hosts on the interface's network reach this one, or the zero address for a family without one. For
-// IPv4 it prefers an address that is not link-local. For IPv6 it prefers the link-local one, without a zone. It skips VIPs and tentative,
-// temporary or deprecated addresses, so ask again shortly after a link has come up.
+// LocalAddresses returns the addresses at which other hosts reach this host on an interface. It returns the zero address for a family
+// that has none. For IPv4 it prefers an address that is not link-local, and for IPv6 the link-local address, without a zone. It skips
+// VIPs and tentative, temporary or deprecated addresses. If the link has just come up, call it again a moment later.
 func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
 	link, err := f.routes.LinkByName(iface)
 	if err != nil {
@@ -310,7 +317,7 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 	if err != nil {
 		return v4, v6, fmt.Errorf("addresses of %s: %w", iface, err)
 	}
-	moves := map[netip.Addr]bool{} // there may be a thousand
+	moves := map[netip.Addr]bool{} // a set, because there may be a thousand VIPs
 	for _, vip := range vips {
 		moves[vip] = true
 	}
@@ -329,15 +336,17 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 	return v4, v6, nil
 }
 
-// unusable are the flags of addresses that do not answer yet, or not for long.
+// unusableAddressFlags marks the addresses that do not work yet, or that will soon disappear.
 const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED
 
-// Keep makes the old owner keep the VIPs on the loopback until the deadline, at most [MaxKeep] from now and rounded up to a second. Call it
-// before the VIPs leave their interface. It first corrects the ARP settings of the interfaces, and keeps no IPv4 VIP if that fails, because
-// this host would answer ARP for it. Another call changes the deadline. A failure for one VIP does not affect the others.
+// Keep is called on the old owner, before the VIPs leave their interface. It adds them to the loopback until the deadline, which may
+// be at most [MaxKeep] away and is rounded up to a second. A further call changes the deadline. A failure for one VIP does not affect
+// the others.
 //
-// Forwarding for the VIPs goes on. From now on this host recognizes copies of packets that another host answers, which it would otherwise
-// reset.
+// Keep first corrects the ARP sysctls of the interfaces. If that fails, it keeps no IPv4 VIP, because this host would reply to ARP for it.
+//
+// Existing forwarding for the VIPs continues. From now on, this host also recognizes packet copies (see Ring.Copies), instead of
+// responding to them with a reset.
 func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
@@ -361,7 +370,7 @@ func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	return errors.Join(quiet, f.loopback.Add(some))
 }
 
-// guardsOf are the elements that the set of kept VIPs should have.
+// desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element.
 func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
 	for vip, until := range f.kept {
@@ -372,9 +381,10 @@ func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
 	return list
 }
 
-// guardTill is well after the address expires, so that the next move need not change the element.
+// keptElementExpiry returns a time well after the address expires, so that the next move need not update the set element.
 func guardTill(until time.Time) time.Time { return until.Add(slack + time.Until(until)) }
 
+// updateKeptSet makes sure that the nftables set "kept" contains the addresses for at least as long as they are on the loopback.
 func (f *Flows) guard(fam family, some []addr.Address) error {
 	old := map[netip.Addr]time.Time{}
 	guards := map[netip.Addr]time.Time{}
@@ -420,7 +430,7 @@ func (f *Flows) silenceARP(vips []netip.Addr) error {
 	return errors.Join(complaints...)
 }
 
-// apply makes the loopback hold what is kept.
+// syncLoopback makes the addresses on the loopback match the kept VIPs that have not expired.
 func (f *Flows) apply() error {
 	now := time.Now()
 	var desired []addr.Address
@@ -460,8 +470,9 @@ func (f *Flows) Expire(vips []netip.Addr) error {
 	return errors.Join(f.stop(vips), f.apply())
 }
 
-// Sweep removes empty tables that a dead process left, and the entries of expired addresses. Call it at the start. It works however the
-// previous process ended, because the table changes atomically, and an address is in the state file before it is in the kernel.
+// Sweep removes expired addresses and empty tables, including those left by a previous process. Call it at startup. It works even
+// after a crash, because tables change atomically, and because an address is written to the state file before it is added to the
+// kernel.
 func (f *Flows) Sweep() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -490,10 +501,11 @@ func (f *Flows) Clear() error {
 	return f.sweep()
 }
 
-// slack is what the kernel may be late by: an address lives up to a second longer than asked for.
+// expiryMargin allows for late expiry in the kernel, where an address can live up to a second longer than requested.
 const slack = 2 * time.Second
 
-// Run sweeps after each deadline until ctx ends, and returns nil. It only tidies up; nothing depends on it.
+// Run calls Sweep after each deadline until ctx is canceled, and always returns nil. It only cleans up: draining also ends on time
+// without it.
 func (f *Flows) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -515,7 +527,7 @@ func (f *Flows) Run(ctx context.Context) error {
 
 func (f *Flows) wakeUp() { wakeup.Send(f.wake) }
 
-// next is how long it is to the next deadline.
+// untilNextDeadline returns the time until the earliest deadline, or false if nothing is being drained.
 func (f *Flows) next() (time.Duration, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,50 +11,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxHops is how many hosts of a chain may forward a packet.
+// MaxHops limits how many hosts may forward a packet along the chain of a virtual IP address's (VIP's) previous owners, in search of
+// the host that has the packet's TCP connection.
 const MaxHops = 4
 
-// MaxHosts is how many hosts may form a [Ring].
+// MaxHosts limits the size of a [Ring], in which such a packet visits each host and then returns to the first.
 const MaxHosts = 5
 
-// A low hop limit marks a packet that another edge host has forwarded. A client's packet arrives with more, unless the client is fifty hops
-// away; an unknown packet from such a client may get no reset.
+// The hosts use the IP hop limit (TTL) to label the packets that they send each other. A value of 1 to 7 is a forwarded packet, which
+// no host has processed yet. A value of 9 to 15 is a copy: one host has already processed the packet, and another host must process it
+// only if it has the connection.
+//
+// A client's packet arrives with a higher value, unless the client is about fifty hops away. Such a client may get no reset for an
+// unknown connection.
 const (
-	// lowHops is the highest hop limit of a packet that no host has answered yet. At 1 it is back at the first host, which answers it.
+	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
 	lowHops = 7
-	// copyHops is added for a copy. One host already answers the packet, and only the host with its connection must do so, too.
+	// copyHopsOffset is added to the hop limit to label a copy.
 	copyHops = 8
-	// lastCopy is the hop limit with which a copy reaches the last host that it is for.
+	// lastCopyHops is the hop limit with which a copy arrives at the last host of the ring.
 	lastCopy = copyHops + 2
-	// mostCopies is the highest one of a copy.
+	// maxCopyHops is the highest hop limit of a copy.
 	mostCopies = copyHops + lowHops
 )
 
-// Priority is that of our chain. It runs before connection tracking (-200), which must not see other hosts' connections, and before notrack
-// rules (-300).
+// Priority is the priority of the main prerouting chain. The chain runs before notrack rules (-300), and before connection tracking
+// (-200), which must not see other hosts' connections.
 const Priority = nftables.ChainPriority(-305)
 
-// LatePriority is that of our second chain, behind connection tracking.
+// LatePriority is the priority of the second prerouting chain, which runs after connection tracking.
 const LatePriority = nftables.ChainPriority(-198)
 
-// These are bits of the packet mark, which another table may set before a chain of ours.
+// Another nftables table can set these bits in the packet mark to override the socket lookup.
 const (
-	// Exempt, before Priority, says that a packet needs no socket, because the kernel forwards it.
+	// Exempt marks a packet that needs no local socket, because the kernel forwards it. It must be set before Priority.
 	Exempt uint32 = 0x10000000
-	// Foreign, before LatePriority, says that a packet belongs to no connection of this host. The socket lookup cannot tell that if a listener
-	// is bound to the VIP.
+	// Foreign marks a packet that belongs to no connection of this host. The socket lookup cannot detect that if a listener is bound to
+	// the VIP. The bit must be set before LatePriority.
 	Foreign uint32 = 0x20000000
 )
 
-// loopbackIndex is that of lo in every network namespace.
+// loopbackIndex is the interface index of lo in every network namespace.
 const loopbackIndex = 1
 
-// The registers of the rules, 4 bytes each: a VIP, a target as target.bytes has it, and small values.
+// These are the nftables registers that the rules use. Each has 4 bytes, and longer values continue in the following registers.
 const (
-	regVIP    = unix.NFT_REG32_00
-	regOwner  = unix.NFT_REG32_04
-	regMarked = unix.NFT_REG32_14
-	regValue  = unix.NFT_REG32_15
+	regVIP    = unix.NFT_REG32_00 // the packet's destination address
+	regOwner  = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
+	regMarked = unix.NFT_REG32_14 // the hop limit for a copy
+	regValue  = unix.NFT_REG32_15 // scratch space for comparisons
 )
 
 // TCP's flags in its header (RFC 9293 section 3.1).
@@ -67,8 +72,9 @@ const (
 // wordBytes is the size of a register.
 const wordBytes = 4
 
-// bytes encodes the target for the map: the address, the interface index in host byte order, and the hop limits of packets and of copies, each
-// in the first byte of a register. The limit of copies is 0 if other hosts do not understand them.
+// encode returns the value of the map old_owner for a target, the host to which a VIP's packets are forwarded. It consists of the
+// host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop limit for
+// copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies.
 func (t target) bytes() []byte {
 	limit := byte(MaxHops + 1)
 	copies := byte(0)
@@ -83,7 +89,7 @@ func (t target) bytes() []byte {
 	return binary.NativeEndian.AppendUint32(b, t.ring.Take)
 }
 
-// parseTarget decodes the result of bytes, or that of an older release without hop limits. addressBytes is the length of an address.
+// parseTarget decodes the result of encode. It also accepts the shorter format of an older release, which ends after the interface index.
 func parseTarget(b []byte, addressBytes int) (target, bool) {
 	older := addressBytes + wordBytes
 	length := addressBytes + 4*wordBytes
@@ -98,45 +104,18 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	return t, ok
 }
 
-// rules fill the table. In nft's words, for IPv4, where a target is "host . interface . limit . copies . take":
+// addRules adds the chains that forward the packets of other hosts' connections. The listing shows them in nft syntax for IPv4. The
+// map old_owner yields "host . interface . limit . copies . take" for a VIP, where take is the takeover ID, a number for the VIP's
+// latest move to this host. The set kept holds the VIPs that this host has given up, but for which it still serves connections.
+// The chain "remembered" exists because nftables cannot distinguish a socket in its handshake from a socket in TIME_WAIT. A TIME_WAIT
+// socket may be left over from an old connection, while the client has reused the port for a connection on another host. So each host
+// records in the set "opened" the connections that began since it took over the VIP, and accepts their packets as its own.
 //
-//	chain arriving {
-//	    type filter hook prerouting priority -305
-//	    meta mark & Exempt != 0 accept
-//	    iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
-//	    iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn update @opened { connection . take timeout 30s }
-//	    iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
-//	    iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
-//	}
-//	chain unknown {
-//	    socket wildcard 1 goto away            # a listener alone
-//	    socket wildcard 0 accept               # a flow
-//	    socket transparent <= 1 goto remembered   # a handshake, or a flow in TIME_WAIT
-//	    goto away                              # nothing
-//	}
-//	chain remembered {
-//	    take != 0 connection . take @opened accept
-//	    take != 0 copies == 0 goto away
-//	    ip ttl > 7 copies != 0 dup with ip ttl set copies
-//	    ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
-//	    accept
-//	}
-//	chain copied {
-//	    socket wildcard 0 accept
-//	    ip ttl > 10 copies != 0 dup
-//	    socket wildcard 1 drop
-//	    socket transparent <= 1 accept
-//	    drop
-//	}
-//	chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
-//	chain away { the same;  ip ttl > 1 dup to ip daddr map @old_owner drop }
+// For any other packet in this chain, the host processes it and also sends a copy to the other hosts. That is harmless, because a
+// TIME_WAIT socket responds only with an ACK that the client ignores. If the other hosts do not recognize copies, the packet is
+// forwarded instead.
 //
-// The kernel distinguishes a handshake from a flow in TIME_WAIT nowhere. The latter may be of a connection that was here before, from
-// the same port of the client as one that is at another host now. So a host notes which flows began since it took the VIP: their
-// packets are its own. Others it answers, too, and the other hosts get a copy. What a socket in TIME_WAIT answers to a packet
-// of another flow is an ACK that the client ignores. Where a host might reset a copy, what was not noted goes there instead.
-//
-// No copy is made of the handshakes of new connections: a host whose nftables somebody flushed would reset them all.
+// Handshakes of new connections are never copied, because a host whose nftables rules were flushed would reset all of these connections.
 func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	// A rule may only go to a chain that the transaction has added already.
 	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
@@ -220,28 +199,28 @@ func (fam family) loadVIP() expr.Any {
 	return &expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset, Len: fam.address.length}
 }
 
-// moved matches packets to a VIP in the map, and loads the target.
+// lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
 func (fam family) moved() []expr.Any {
 	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regOwner, IsDestRegSet: true, SetName: mapName, SetID: mapID}}
 }
 
-// kept matches packets to a VIP whose flows go on here.
+// toKeptVIP matches packets to a VIP in the set kept.
 func (fam family) kept() []expr.Any {
 	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptName, SetID: keptID}}
 }
 
-// The registers behind the target's address.
+// These methods return the registers that hold the fields after the target's address.
 func (fam family) regInterface() uint32 { return regOwner + fam.address.length/wordBytes }
 func (fam family) regLimit() uint32     { return fam.regInterface() + 1 }
 func (fam family) regCopies() uint32    { return fam.regInterface() + 2 }
 func (fam family) regTake() uint32      { return fam.regInterface() + 3 }
 
-// taken matches if the target has a Take number.
+// hasTakeoverID matches if the target's takeover ID is not 0.
 func (fam family) taken() []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTake(), Data: make([]byte, wordBytes)}}
 }
 
-// flow loads the key of the packet's flow in the set of those that were opened: both addresses, both ports, and the number.
+// loadOpenedKey loads the packet's key for the set "opened": both addresses, both ports, and the takeover ID.
 func (fam family) flow() []expr.Any {
 	ports := regVIP + 2*fam.address.length/wordBytes
 	return []expr.Any{
@@ -251,7 +230,7 @@ func (fam family) flow() []expr.Any {
 	}
 }
 
-// noFirstSYN matches all TCP packets but the one that opens a flow.
+// noFirstSYN matches every TCP packet except for the SYN that opens a connection.
 func noFirstSYN() []expr.Any { return firstSYN(expr.CmpOpNeq) }
 
 func firstSYN(op expr.CmpOp) []expr.Any {
@@ -262,7 +241,7 @@ func firstSYN(op expr.CmpOp) []expr.Any {
 	}
 }
 
-// isError matches ICMP's error messages, which routers send to the VIP about packets of the old owner.
+// isICMPError matches ICMP errors. Routers address them to the VIP even if they concern a packet that the old owner has sent.
 func (fam family) isError() []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
@@ -271,22 +250,23 @@ func (fam family) isError() []expr.Any {
 	}
 }
 
-// onlyListener matches where the socket lookup finds a socket on the wildcard address.
+// onlyListener matches if the socket lookup finds only a listener on the wildcard address.
 func onlyListener() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyWildcard, Register: regValue}, compare(expr.CmpOpEq, 1)}
 }
 
-// aFlow matches where it finds one of a flow, in any state but TIME_WAIT.
+// connectedSocket matches if the socket lookup finds a connection, unless that is in its handshake or in TIME_WAIT.
 func aFlow() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyWildcard, Register: regValue}, compare(expr.CmpOpEq, 0)}
 }
 
-// anySocket matches where it finds one at all: this key, unlike the others, is also that of a handshake and of TIME_WAIT.
+// anySocket matches if the lookup finds any socket. It reads the key "transparent", which is also defined during a handshake and in
+// TIME_WAIT, unlike the other keys.
 func anySocket() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regValue}, compare(expr.CmpOpLte, 1)}
 }
 
-// hops matches packets with such a hop limit, and loads it.
+// hopLimitBetween matches packets whose hop limit is in the given range, and leaves the hop limit in regValue.
 func (fam family) hops(least, most byte) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseNetworkHeader, Offset: fam.hopLimit.offset, Len: fam.hopLimit.length},
@@ -294,7 +274,8 @@ func (fam family) hops(least, most byte) []expr.Any {
 	}
 }
 
-// setHops writes the hop limit. The kernel recomputes the IPv4 checksum of the copy, and never checks that of the original again.
+// setHops writes a register into the hop limit. The IPv4 checksum needs no update: the kernel recomputes it for the duplicate, and
+// does not verify it again for the original.
 func (fam family) setHops(register uint32) expr.Any {
 	return &expr.Payload{
 		OperationType: expr.PayloadWrite, SourceRegister: register, Base: expr.PayloadBaseNetworkHeader,
@@ -302,27 +283,29 @@ func (fam family) setHops(register uint32) expr.Any {
 	}
 }
 
-// shorten sets the hop limit of a client's packet to that of its target. Each host subtracts one, and a packet with 1 is not forwarded.
+// lowerHopLimit gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
+// arrives with 1 is not forwarded.
 func (fam family) shorten() []expr.Any {
 	return slices.Concat(fam.hops(lowHops+1, math.MaxUint8), fam.moved(), []expr.Any{fam.setHops(fam.regLimit())})
 }
 
-// duplicate sends a copy to the target, which takes one from its hop limit.
+// duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.
 func (fam family) duplicate() []expr.Any {
 	return []expr.Any{&expr.Dup{RegAddr: regOwner, RegDev: fam.regInterface(), IsRegDevSet: true}}
 }
 
-// copies matches if the other hosts understand copies (CmpOpNeq), or if they may not (CmpOpEq).
+// copiesEnabled matches if the other hosts recognize copies when op is CmpOpNeq, and if they do not when op is CmpOpEq.
 func (fam family) copies(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
 }
 
-// markCopy makes the hop limit that of a copy.
+// computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
 func markCopy() []expr.Any {
 	return []expr.Any{&expr.Bitwise{SourceRegister: regValue, DestRegister: regMarked, Len: 1, Mask: []byte{lowHops}, Xor: []byte{copyHops}}}
 }
 
-// copyWith sends a copy with another hop limit. The packet itself keeps its own, which checksums of network cards may cover.
+// copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit, because a checksum that
+// the network card has computed may cover that field.
 func (fam family) copyWith(register uint32) []expr.Any {
 	return slices.Concat([]expr.Any{fam.setHops(register)}, fam.duplicate(), []expr.Any{fam.setHops(regValue)})
 }

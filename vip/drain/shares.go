@@ -2,21 +2,22 @@ package drain
 
 import "math"
 
-// LowestPort is the lowest source port that pods see of TCP, and of UDP on a spread address. Their replies thus avoid the ports on which the
-// host listens.
+// LowestPort is the lowest source port that NAT uses towards pods. It applies to all TCP flows, and to the UDP flows of addresses that
+// all hosts serve at once. The pods' replies therefore do not arrive at the lower ports, on which the host itself listens.
 const LowestPort = 16384
 
-// Shares are the hosts of the tunnel's ring, in its order. They divide the source ports of spread addresses equally, so that no two of them
-// choose the same one. A host whose name is not known yet has an empty one.
+// Shares divides the NAT source ports among the hosts that serve the same address at once, so that no two hosts choose the same port.
+// It lists the host names in the order of their forwarding ring, and each host gets an equal part of the ports from LowestPort to
+// 65535. With two hosts, the first gets 16384 to 40959. The entry is "" for a host whose name is not known yet.
 type Shares []string
 
-// Ports returns the range of the host at a position.
+// Ports returns the inclusive port range of the host at an index.
 func (s Shares) Ports(at int) (lowest, highest uint16) {
 	const all = math.MaxUint16 + 1 - LowestPort
 	return uint16(LowestPort + all*at/len(s)), uint16(LowestPort + all*(at+1)/len(s) - 1) //nolint:gosec // at most MaxUint16
 }
 
-// Home names the host whose range has a source port. It is "" for a port below all ranges.
+// Home returns the name of the host whose range contains port, or "" if port is below LowestPort.
 func (s Shares) Home(port uint16) string {
 	for at, host := range s {
 		if lowest, highest := s.Ports(at); port >= lowest && port <= highest {

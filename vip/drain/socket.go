@@ -8,8 +8,9 @@ import (
 	"github.com/mdlayher/netlink"
 )
 
-// socket is a connection to nftables that stays open between changes of elements. Closing one after a deletion waits for an RCU
-// grace period, 10 to 30 ms: with a socket for each change, taking over 40 VIPs would last a second. The zero value is ready.
+// socket is a netlink connection to nftables that is opened on first use and then stays open. Closing a connection after a deletion
+// blocks for an RCU grace period of 10 to 30 ms. With a new connection for each change, taking over 40 virtual IP addresses would take
+// about a second. The zero value is ready to use.
 type socket struct{ conn *nftables.Conn }
 
 func (s *socket) open() (*nftables.Conn, error) {
@@ -23,7 +24,7 @@ func (s *socket) open() (*nftables.Conn, error) {
 	return s.conn, nil
 }
 
-// enlarge makes room for the rules of a large ring, and their acknowledgements.
+// enlargeBuffers makes the socket buffers large enough for a transaction with the rules for many hosts, and for its acknowledgements.
 func enlarge(c *netlink.Conn) error {
 	const size = 4 << 20
 	return errors.Join(c.SetWriteBuffer(size), c.SetReadBuffer(size))

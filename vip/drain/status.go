@@ -8,13 +8,13 @@ import (
 	"github.com/google/nftables"
 )
 
-// Role says which end of the move this host is.
+// Role is the part that this host plays in draining connections after a virtual IP address (VIP) has moved between hosts.
 type Role int
 
-// The roles.
+// A host can have both roles for the same VIP after several moves.
 const (
 	Forwarding Role = iota // the new owner, which forwards packets of unknown connections
-	Keeping                // the old owner, which answers its remaining connections
+	Keeping                // the old owner, which still serves its remaining connections
 )
 
 // String returns the role's name.
@@ -25,15 +25,15 @@ func (r Role) String() string {
 	return "keeping"
 }
 
-// Flow is a VIP whose old connections are being drained.
+// DrainingVIP describes a VIP whose connections from before a move are being drained.
 type Flow struct {
 	VIP   netip.Addr
 	Role  Role
-	To    netip.Addr // the old owner, of Forwarding
+	To    netip.Addr // the old owner; set only for the role Forwarding
 	Until time.Time
 }
 
-// Status lists the VIPs that are being drained, by address and role.
+// Status lists the VIPs that are being drained, sorted by address and role.
 func (f *Flows) Status() []Flow {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -58,12 +58,13 @@ func (f *Flows) Status() []Flow {
 	return all
 }
 
-// Addresses lists the VIPs whose packets the kernel's tables act on, whichever process wrote them.
+// Addresses reads from nftables the VIPs that are being drained. It also sees the entries that another process has written.
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
 		table := &nftables.Table{Family: fam.table, Name: tableName}
 		for _, name := range []string{mapName, keptName} {
-			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name}) // usually there is no table
+			// an error usually means that the table does not exist
+			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})
 			for _, e := range list {
 				if vip, ok := netip.AddrFromSlice(e.Key); ok {
 					all = append(all, vip)
@@ -74,14 +75,15 @@ func Addresses() (all []netip.Addr) {
 	return all
 }
 
-// KeptUntil says until when connections of a VIP that this host gave away go on here; the zero time if they do not.
+// KeptUntil returns the time until which this host serves the remaining connections of a VIP that has moved away. It returns the zero
+// time if the host does not keep the VIP.
 func (f *Flows) KeptUntil(vip netip.Addr) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.kept[vip]
 }
 
-// Forwards reports whether flows of any of the VIPs are sent on to another host.
+// Forwards reports whether this host forwards packets of any of the VIPs to another host.
 func (f *Flows) Forwards(vips []netip.Addr) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,16 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The names in nftables. The table is ours as a whole.
+// These are the nftables objects that keep TCP connections alive after a virtual IP address (VIP) has moved to another host. This
+// package owns the whole table.
 const (
 	tableName  = "headgate_flows"
-	probeName  = "headgate_flows_probe"
-	mapName    = "old_owner"
-	keptName   = "kept"
-	openedName = "opened"
+	probeName  = "headgate_flows_probe" // a temporary table for feature tests
+	mapName    = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
+	keptName   = "kept"                 // VIPs that have moved away, but still have connections on this host
+	openedName = "opened"               // connections that began since this host took over their VIP
 )
 
-// These link rules to the map and to the sets within one transaction.
+// Rules use these IDs to refer to a map or set that is created in the same transaction.
 const (
 	mapID    = 1
 	keptID   = 2
@@ -29,16 +30,16 @@ const (
 )
 
 const (
-	// openedLasts is how long a flow that was opened is remembered: longer than its handshake, and than most flows.
+	// openedTimeout is how long a connection stays in the set "opened". That is longer than its handshake, and than most connections.
 	openedLasts = 30 * time.Second
-	// openedMost bounds the number of remembered flows.
+	// maxOpened limits the size of the set "opened".
 	openedMost = 1 << 18
 )
 
-// chunk is how many elements go into one message, whose attributes are at most 64 KiB.
+// elementsPerMessage limits the set elements in one netlink message, because an attribute holds at most 64 KiB.
 const chunk = 256
 
-// family is what differs between IPv4 and IPv6.
+// family holds the parameters that differ between the IPv4 and the IPv6 table.
 type family struct {
 	name     string
 	label    string
@@ -47,12 +48,12 @@ type family struct {
 	dup      string // the kernel's module for dup expressions
 	address  field  // destination address in the header
 	hopLimit field
-	icmp     byte // protocol number of its error messages
-	errors   byte // highest type of an error message
-	lowest   byte // and the lowest one
+	icmp     byte // the protocol number of ICMP or ICMPv6
+	errors   byte
+	lowest   byte
 }
 
-// field is a place in a network header, in bytes.
+// field is the position and size of a field in the IP header, in bytes.
 type field struct{ offset, length uint32 }
 
 func families() []family { return []family{ipv4(), ipv6()} }
@@ -61,7 +62,7 @@ func ipv4() family {
 	return family{
 		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dup: "nft_dup_ipv4",
 		address: field{16, 4}, hopLimit: field{8, 1},
-		// Destination unreachable (RFC 792), fragmentation needed among them.
+		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
 		icmp: unix.IPPROTO_ICMP, lowest: 3, errors: 3,
 	}
 }
@@ -70,7 +71,7 @@ func ipv6() family {
 	return family{
 		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dup: "nft_dup_ipv6",
 		address: field{24, 16}, hopLimit: field{7, 1},
-		// All error messages of RFC 4443, packet too big among them.
+		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
 		icmp: unix.IPPROTO_ICMPV6, lowest: 1, errors: 4,
 	}
 }
@@ -87,12 +88,11 @@ func familyOf(ip netip.Addr) (family, error) {
 	return family{}, errors.New("flows of no address cannot be kept")
 }
 
-// keptSet is the set of the VIPs whose flows go on here.
 func (fam family) keptSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.key}
 }
 
-// openedSet is the set of flows that began since this host took their VIP, where a target has a number for that.
+// openedSet defines the set "opened". Its key has both addresses, both ports in one word, and the number of the VIP's takeover.
 func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	flow, err := nftables.ConcatSetType(fam.key, fam.key, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
@@ -103,7 +103,7 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// owners is the map from VIPs to their targets in a table.
+// targetMap defines the map "old_owner". Its value has the target's address and interface, two hop limits, and the number of the takeover.
 func (fam family) owners(table *nftables.Table) (*nftables.Set, error) {
 	value, err := nftables.ConcatSetType(fam.key, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
@@ -114,8 +114,8 @@ func (fam family) owners(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// write replaces the table by one that holds the targets and the VIPs that are kept, in one transaction: packets see the old
-// one or the new one. Without either it only removes the table.
+// writeTable atomically replaces the table with a new one that holds the given targets and kept VIPs. If both are empty, it only
+// removes the table.
 func (fam family) write(targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -167,7 +167,7 @@ func (fam family) fill(conn *nftables.Conn, table *nftables.Table, targets map[n
 	return nil
 }
 
-// put adds elements to a set, or deletes them.
+// changeInChunks calls change, which adds or deletes set elements, with chunks that each fit into one message.
 func put(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.Set, all []nftables.SetElement) error {
 	for part := range slices.Chunk(all, chunk) {
 		if err := change(set, part); err != nil {
@@ -187,7 +187,7 @@ func (fam family) replace(s *socket, old, targets map[netip.Addr]target, now tim
 	return fam.exchange(s, owners, elements(old, now), elements(targets, now))
 }
 
-// keep is replace for VIPs that are kept.
+// replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
 func (fam family) keep(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
 	return fam.exchange(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keys(old, now), keys(kept, now))
 }
@@ -199,10 +199,10 @@ func (fam family) exchange(s *socket, set *nftables.Set, old, elements []nftable
 	}
 	defer func() {
 		if err != nil {
-			s.close() // it may hold the rest of the transaction, or answers to it
+			s.close() // it may still hold unsent messages or unread responses
 		}
 	}()
-	set.ID = 0 // it is not of this transaction; the name finds it
+	set.ID = 0 // the set already exists, so it is identified by its name
 	if err := put(conn.SetDeleteElements, set, old); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (fam family) exchange(s *socket, set *nftables.Set, old, elements []nftable
 	return fam.flush(conn)
 }
 
-// keys are the elements of the set of VIPs that are kept.
+// keptSetElements converts VIPs and their deadlines into elements of the set "kept".
 func keys(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
 	for _, vip := range slices.SortedFunc(maps.Keys(kept), netip.Addr.Compare) {
@@ -223,22 +223,21 @@ func keys(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
 	return all
 }
 
-// elements are the map's; each ends by itself at its deadline.
+// targetElements converts targets into elements of the map "old_owner", which the kernel removes at their deadlines.
 func elements(targets map[netip.Addr]target, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
 	for _, vip := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
 		t := targets[vip]
 		left := t.until.Sub(now)
 		if left < time.Millisecond {
-			continue // the kernel would take 0 for "for ever"
+			continue // a timeout of 0 would mean that the element never expires
 		}
 		all = append(all, nftables.SetElement{Key: vip.AsSlice(), Val: t.bytes(), Timeout: left})
 	}
 	return all
 }
 
-// read gives the targets that the kernel's table holds. Without a table there are none; a table that holds
-// something else counts as empty.
+// readTargets returns the targets in the kernel's table. It returns none if the table is missing, and skips elements in an unknown format.
 func (fam family) read(now time.Time) (map[netip.Addr]target, error) {
 	conn, err := nftables.New()
 	if err != nil {
@@ -267,7 +266,7 @@ func (fam family) read(now time.Time) (map[netip.Addr]target, error) {
 	return found, nil
 }
 
-// exists says whether the kernel has a table of ours.
+// tableExists reports whether the kernel has this family's table.
 func (fam family) exists() bool {
 	conn, err := nftables.New()
 	if err != nil {
@@ -277,8 +276,7 @@ func (fam family) exists() bool {
 	return err == nil && table != nil
 }
 
-// available tries the parts of the table one after the other, each in a transaction that removes it again. The
-// first one that fails is the reason.
+// checkKernelSupport tests the required nftables features one by one, and returns an error that names the first missing feature.
 func (fam family) available() error {
 	for _, part := range []struct {
 		missing string
@@ -308,6 +306,7 @@ func (fam family) available() error {
 	return nil
 }
 
+// tryInProbeTable creates a temporary table, calls add on it and deletes it again, all in one transaction.
 func (fam family) try(add func(*nftables.Conn, *nftables.Table) error) error {
 	conn, err := nftables.New()
 	if err != nil {

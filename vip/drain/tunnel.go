@@ -17,69 +17,73 @@ import (
 	"headgate/vip/ether"
 )
 
-// Host is another member of the group.
+// Host is another gateway host, at the far end of the Tunnel.
 type Host struct {
 	Name    string
 	Address netip.Addr
 	Alive   bool // its heartbeats arrive
 }
 
-// Plan is what a Tunnel should do. It is never changed once it is set.
+// Plan is the desired state of a Tunnel. It must not be modified after it has been passed to Set.
 type Plan struct {
 	Hosts []Host
-	// Routed are the addresses that BGP announces. Without any there is no tunnel. Spread are those of them that all hosts announce.
+	// Routed lists the addresses that are announced over BGP. If it is empty, the tunnel is removed. Spread is the subset that all hosts
+	// announce at once.
 	Routed, Spread []netip.Addr
 }
 
-// TunnelConfig is what a Tunnel needs.
+// TunnelConfig configures a Tunnel.
 type TunnelConfig struct {
 	Host string
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
-	// Shared is called from Run when the ring has changed.
+	// OnRingChange is called from Run when the ring has changed. Its argument divides the NAT source ports among the ring's hosts.
 	Shared func(Shares)
 	Log    *slog.Logger
 }
 
 // TunnelStatus is the state of the ring.
 type TunnelStatus struct {
-	// Hosts counts those in the ring, this one included.
+	// Hosts is the number of hosts in the ring, including this one.
 	Hosts int `json:"hosts"`
 	// Unreachable are the hosts that are alive, but have not answered through the tunnel for some seconds.
 	Unreachable []string `json:"unreachable,omitempty"`
 	// FullSizeLost are the hosts in the ring whose small probes arrive here, while their full-size probes do not.
 	FullSizeLost []string `json:"fullSizeLost,omitempty"`
-	// Packets are counted by what was done with them: searched, forwarded, unclaimed, limited or refused.
+	// Packets counts packets by their outcome: searched, forwarded, unclaimed, limited or refused.
 	Packets map[string]uint64 `json:"packets,omitempty"`
 	Error   string            `json:"error,omitempty"`
 }
 
-// Tunnel is the ring for addresses that routers may send to any host, in any subnet. It has no deadline, and outlives the process. The ring
-// consists of the hosts whose kernels answer through the tunnel, whatever they announce. Its methods are safe for concurrent use.
+// Tunnel keeps connections alive when routers rehash their ECMP paths, and send a connection's packets to a different host. The hosts
+// form a ring over VXLAN, and pass an unknown packet along until it reaches the host that has the connection.
+//
+// The ring consists of all hosts whose kernels respond to probes through the tunnel, even if they announce nothing. The hosts may be
+// in different subnets. The kernel state never expires, and outlives the process. The methods are safe for concurrent use.
 type Tunnel struct {
 	TunnelConfig
 	self           hostID
-	wake           chan struct{} // capacity 1: one token is enough
+	wake           chan struct{} // capacity 1; wakes up Run
 	plan           atomic.Pointer[Plan]
 	status         atomic.Pointer[TunnelStatus]
-	doubts, joined atomic.Bool
-	// rehashes counts the calls of Unsettle, and expected those of them that the kernel knows.
+	doubts, joined atomic.Bool // joined: all live hosts have this host in their rings
+	// rehashes counts the calls of ExpectRehash. appliedRehashes is the count up to which they have taken effect in the kernel.
 	rehashes, expected atomic.Uint64
 
-	// The rest belongs to Run.
+	// Only the goroutine of Run uses the fields below.
 	peers   map[hostID]*peer
 	tables  ringTables
-	index   int           // of the interface
-	socket  *ether.Socket // nil until there is one
-	written *layout       // nil: unknown
+	index   int           // the VXLAN interface
+	socket  *ether.Socket // for probes; nil until the interface exists
+	written *layout       // the state in the kernel, or nil if that is unknown
 	shares  Shares
 	packets map[string]uint64
 	err     error
-	// Before notBefore nothing is written. checkAt is the next look at the kernel.
+	// Nothing is written to the kernel before notBefore. checkAt is when the kernel state is verified next.
 	started, notBefore, checkAt time.Time
 }
 
-// layout is what the kernel needs to know.
+// layout holds all inputs for the tunnel's interface and nftables rules.
 type layout struct {
 	listen         netip.AddrPort
 	self           hostID
@@ -88,7 +92,7 @@ type layout struct {
 	routed, spread []netip.Addr
 }
 
-// NewTunnel starts nothing.
+// NewTunnel returns a Tunnel, which does nothing until Run is called.
 func NewTunnel(c TunnelConfig) *Tunnel {
 	t := &Tunnel{TunnelConfig: c, self: idOf(c.Host), wake: make(chan struct{}, 1), peers: map[hostID]*peer{}}
 	t.plan.Store(new(Plan))
@@ -102,33 +106,36 @@ func (t *Tunnel) Set(p Plan) {
 	}
 }
 
-// Unsettle reports that routers are about to rehash, or just have. For some minutes, this host then also searches for what may be new or
-// may be another host's: UDP flows that it does not know, and TCP connections that it only remembers. It does not block.
+// ExpectRehash tells the Tunnel that routers are about to rehash, or have just done so. For some minutes, this host then also sends
+// ambiguous packets around the ring: packets of unknown UDP flows, and TCP packets that match only a socket in TIME_WAIT or in its
+// handshake. It does not block.
 func (t *Tunnel) Unsettle() {
 	t.rehashes.Add(1)
 	t.wakeUp()
 }
 
-// Check reports that somebody may have changed the tables. It does not block.
+// Check makes the Tunnel verify its nftables tables, because another program may have changed them. It does not block.
 func (t *Tunnel) Check() {
 	t.doubts.Store(true)
 	t.wakeUp()
 }
 
-// Prepared reports that routers may send packets here: all hosts that are alive have this one in their rings, and Unsettle has taken effect.
+// Prepared reports whether it is safe for routers to send packets to this host. That is the case when all live hosts have it in their
+// rings, and ExpectRehash has taken effect.
 func (t *Tunnel) Prepared() bool { return t.joined.Load() && t.expected.Load() == t.rehashes.Load() }
 
-// Status is nil while there is no tunnel.
+// Status returns the current status, or nil while there is no tunnel.
 func (t *Tunnel) Status() *TunnelStatus { return t.status.Load() }
 
 func (t *Tunnel) wakeUp() { wakeup.Send(t.wake) }
 
-// Run keeps the kernel equal to the plan until ctx ends, and leaves it as it is. Failures are in the status, and are tried again.
+// Run keeps the kernel state in line with the plan until ctx is canceled, and leaves that state in place when it returns. Failures
+// appear in the status, and are retried.
 func (t *Tunnel) Run(ctx context.Context) error {
 	var listener sync.WaitGroup
 	defer listener.Wait()
 	defer t.close()
-	signs := make(chan sign, 4*MaxTunnelHosts) // two probes and two answers of each
+	signs := make(chan sign, 4*MaxTunnelHosts) // room for two probes and two replies from each host
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	t.adopt(time.Now())
@@ -163,20 +170,22 @@ func (t *Tunnel) close() {
 	}
 }
 
-// adopt takes over the hosts of the previous process. Its ring stays until they have had time to answer.
+// adoptPeers takes over the hosts that a previous process has configured on the interface. The existing ring stays unchanged until
+// they have had time to respond to probes.
 func (t *Tunnel) adopt(now time.Time) {
 	t.started = now
 	for id, address := range remotes() {
 		t.peers[id] = &peer{Host: Host{Address: address}, since: now, stirred: now}
 	}
 	if len(t.peers) > 0 {
-		if socket, err := ether.Open(TunnelName, arpType); err == nil { // otherwise write says why
+		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
 			t.socket, t.notBefore = socket, now.Add(probeMisses*hurriedInterval)
 		}
 	}
 }
 
-// step returns when it wants to be called again; the zero time means only after a change.
+// reconcile updates the ring, repairs the kernel state, and sends the probes that are due. It returns when it must run again, or the
+// zero time if it needs to run only after a change.
 func (t *Tunnel) step(now time.Time) time.Time {
 	plan := t.plan.Load()
 	if len(plan.Routed) == 0 {
@@ -207,7 +216,8 @@ func (t *Tunnel) step(now time.Time) time.Time {
 	return next
 }
 
-// meet makes the peers equal to the members.
+// syncPeers makes the peers match the hosts of the plan. A peer that was adopted from a previous process has no name, and is kept for
+// a grace period even if the plan lacks it.
 func (t *Tunnel) meet(hosts []Host, now time.Time) {
 	members := map[hostID]bool{}
 	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] {
@@ -229,10 +239,12 @@ func (t *Tunnel) meet(hosts []Host, now time.Time) {
 	})
 }
 
+// applyPlan computes the layout from the plan and the current ring, and writes it to the kernel if it has changed.
 func (t *Tunnel) apply(plan *Plan, now time.Time) {
 	next := &layout{listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread}
 	for id, p := range t.peers {
-		if next.members[id] = p.Address; p.inRing && len(next.ring) < MaxTunnelHosts {
+		next.members[id] = p.Address
+		if p.inRing && len(next.ring) < MaxTunnelHosts {
 			next.ring = append(next.ring, id)
 		}
 	}
@@ -250,7 +262,8 @@ func (t *Tunnel) apply(plan *Plan, now time.Time) {
 	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
 		t.Log.Error("connections are cut when routers rehash them", "err", err)
 	}
-	if t.written, t.err = next, err; err != nil {
+	t.written, t.err = next, err
+	if err != nil {
 		t.written, t.notBefore = nil, now.Add(probeInterval)
 		return
 	}
@@ -272,7 +285,7 @@ func (l *layout) equal(o *layout) bool {
 	return o != nil && maps.Equal(l.members, o.members) && slices.Equal(l.ring, o.ring) && slices.Equal(l.routed, o.routed) && slices.Equal(l.spread, o.spread)
 }
 
-// write opens the tunnel only behind the rules that guard it.
+// writeLayout configures the kernel. It writes the nftables rules first, so that the interface never exists without their protection.
 func (t *Tunnel) write(l *layout) (err error) {
 	if err := t.tables.write(l, t.written); err != nil {
 		return err
@@ -298,14 +311,15 @@ func (t *Tunnel) write(l *layout) (err error) {
 	return errors.Join(append(faults, err)...)
 }
 
-// withdraw removes the tunnel, also one of the previous process.
+// tearDown removes the tunnel, even if a previous process has created it.
 func (t *Tunnel) withdraw() {
 	if t.status.Swap(nil) == nil && len(t.peers) == 0 {
 		return
 	}
 	clear(t.peers)
 	t.joined.Store(false)
-	if t.written = nil; RemoveTunnel() != nil {
+	t.written = nil
+	if RemoveTunnel() != nil {
 		t.Log.Warn("the tunnel between the hosts is no longer needed, but stays: run 'headgate vip cleanup --routes' while the VIP process is stopped")
 	}
 }

@@ -16,28 +16,31 @@ import (
 	"headgate/vip/tcfilter"
 )
 
-// TunnelName is that of the VXLAN interface.
+// TunnelName is the name of the VXLAN interface through which gateway hosts pass each other the packets that a router has sent to the
+// wrong host.
 const TunnelName = "headgate0"
 
 const (
-	tunnelVNI = 0x686730
-	// tunnelMTU lets every packet in. Between IPv4 addresses, the kernel fragments what comes out.
+	tunnelVNI = 0x686730 // "hg0" in ASCII
+	// tunnelMTU is large enough for any packet. If the hosts use IPv4, the kernel fragments the encapsulated packet as needed.
 	tunnelMTU = 65000
 	// ethernetMTU is the size of the largest packets that clients normally send.
 	ethernetMTU = 1500
 	// overheadIPv6 is what the tunnel adds between IPv6 addresses: IPv6, UDP, VXLAN and Ethernet headers.
 	overheadIPv6 = 40 + 8 + 8 + 14
-	// The tunnel sends from privileged ports, so that the users of a member cannot write into it.
+	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
-	// guarded is the packet mark of what has passed the guard of the tunnel's port. The packet inside inherits it.
+	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits it.
 	guarded = Exempt
 )
 
-// tunnelAddress is the same on all hosts, in a block that RFC 3927 reserves. Probes ask for it. Without an address, even a loose reverse
-// path filter would drop all that the interface receives.
+// tunnelAddress returns the IP address of the tunnel interface. It is the same on all hosts, and lies in a block that RFC 3927
+// reserves. The hosts send ARP probes for it to test the tunnel. Also, without an address, even a loose reverse path filter would drop
+// everything that the interface receives.
 func tunnelAddress() netip.Addr { return netip.AddrFrom4([4]byte{169, 254, 255, 171}) }
 
-// hostID stands for a host in the tunnel. It depends on the name alone, so hosts agree without talking. The ring is in its order.
+// hostID identifies a host in the tunnel. It is a hash of the host's name, so all hosts compute the same ID without coordination. The
+// forwarding ring is sorted by ID.
 type hostID [4]byte
 
 func idOf(name string) hostID {
@@ -47,7 +50,8 @@ func idOf(name string) hostID {
 
 func (id hostID) hardware() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
-// hop is the address by which rules name the host. It is in no packet, and lies in 240.0.0.0/4 or in the discard prefix 100::/64.
+// nextHop returns a placeholder address by which nftables rules and routes refer to the host. It never appears in a packet, and lies
+// in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64.
 func (id hostID) hop(fam family) netip.Addr {
 	if fam.isIPv4() {
 		return netip.AddrFrom4([4]byte{0xf0 | id[0]&7, id[1], id[2], id[3]})
@@ -55,14 +59,14 @@ func (id hostID) hop(fam family) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 1, 12: id[0], id[1], id[2], id[3]})
 }
 
-// openDevice returns the index of the interface, and makes it unless a fitting one is there.
+// ensureDevice configures the VXLAN interface and returns its index. It creates the interface unless one with matching settings exists.
 func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) {
 	want := &netlink.Vxlan{
 		LinkAttrs: netlink.NewLinkAttrs(), VxlanId: tunnelVNI, SrcAddr: listen.Addr().AsSlice(),
 		Port: int(listen.Port()), PortLow: firstSourcePort, PortHigh: lastSourcePort,
 	}
 	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.hardware()
-	link, _ := netlink.LinkByName(TunnelName) // whatever else is wrong shows below
+	link, _ := netlink.LinkByName(TunnelName) // treat any error as "missing"; LinkAdd reports real failures
 	if has, ok := link.(*netlink.Vxlan); !ok || has.Port != want.Port || !has.SrcAddr.Equal(want.SrcAddr) || has.HardwareAddr.String() != want.HardwareAddr.String() {
 		if err := errors.Join(removeDevice(), netlink.LinkAdd(want)); err != nil {
 			return 0, fmt.Errorf("make the interface %s (kernel module vxlan): %w", TunnelName, err)
@@ -72,7 +76,8 @@ func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) 
 	if err := requireGuard(link.Attrs().Index); err != nil {
 		return 0, fmt.Errorf("%s: %w", TunnelName, err)
 	}
-	// Clients' packets arrive here against their reverse path. The table lets only those in that go to a shared address.
+	// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter must be
+	// loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
 	settings := map[string]string{"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0"}
 	for _, fam := range with {
 		if !fam.isIPv4() {
@@ -92,7 +97,8 @@ func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) 
 	return link.Attrs().Index, nil
 }
 
-// requireGuard closes the tunnel while its table is missing, as after "nft flush ruleset".
+// dropUnverified adds a tc filter that drops packets without verifiedMark. The tunnel therefore fails closed if its nftables table is
+// missing, for example after "nft flush ruleset".
 func requireGuard(index int) error {
 	conn, err := rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
@@ -102,10 +108,10 @@ func requireGuard(index int) error {
 	return tcfilter.Add(conn, index, tcfilter.DropUnmarked(guarded))
 }
 
-// deviceIntact reports that the interface of this index is up, and that its reverse path filter is not strict.
+// deviceIntact reports whether the tunnel interface is up and still has a loose reverse path filter.
 func deviceIntact(index int) bool {
 	link, err := netlink.LinkByIndex(index)
-	filter, _ := os.ReadFile("/proc/sys/net/ipv4/conf/" + TunnelName + "/rp_filter") // udev sets it for each new interface
+	filter, _ := os.ReadFile("/proc/sys/net/ipv4/conf/" + TunnelName + "/rp_filter") // udev may overwrite it on a new interface
 	return err == nil && link.Attrs().Flags&net.FlagUp != 0 && string(filter) == "2\n"
 }
 
@@ -117,14 +123,14 @@ func removeDevice() error {
 	return nil
 }
 
-// remotes returns the hosts that the interface leads to, whichever process entered them.
+// readRemotes returns the hosts in the tunnel's forwarding database (FDB), including those that a previous process has added.
 func remotes() map[hostID]netip.Addr {
 	found := map[hostID]netip.Addr{}
 	link, err := netlink.LinkByName(TunnelName)
 	if err != nil {
 		return found
 	}
-	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // without them, gossip brings the hosts
+	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // on an error, the hosts are learned later through gossip
 	for _, e := range entries {
 		if a, ok := netip.AddrFromSlice(e.IP); ok && len(e.HardwareAddr) == hardwareBytes {
 			found[hostID(e.HardwareAddr[2:])] = a.Unmap()
@@ -133,7 +139,9 @@ func remotes() map[hostID]netip.Addr {
 	return found
 }
 
-// remote is what the kernel needs to send a packet to another host.
+// remote describes the kernel entries that lead through the tunnel to another host. A route sends its placeholder address into the
+// interface, a neighbor entry maps that address to the host's MAC address, and an FDB entry maps the MAC address to its real IP
+// address.
 type remote struct {
 	index   int
 	id      hostID
@@ -169,7 +177,8 @@ func (r remote) add(with []family) error {
 	return nil
 }
 
-// remove ignores errors: a family may never have had the entries, and no rule names those that stay.
+// remove deletes the host's entries. It ignores errors, because the entries of a family may never have existed, and because leftover
+// entries are harmless once no rule refers to them.
 func (r remote) remove() {
 	_ = netlink.NeighDel(r.entry())
 	for _, fam := range families() {
@@ -177,8 +186,8 @@ func (r remote) remove() {
 	}
 }
 
-// mtu is the largest packet that reaches the host. The kernel does not fragment a tunnel's IPv6 packets, so there the sender of a larger
-// one gets an ICMP error.
+// mtu returns the size of the largest packet that the tunnel can carry to the host. The kernel does not fragment encapsulated packets
+// over IPv6, so the sender of a larger packet gets an ICMP error.
 func (r remote) mtu() int {
 	const leastIPv6 = 1280
 	if r.address.Is4() {

@@ -9,58 +9,61 @@ import (
 	"headgate/vip/ether"
 )
 
+// Gateway hosts probe each other through their VXLAN tunnel. Only the hosts that reply are part of the ring along which packets of
+// unknown connections are forwarded. Independently of the probes, a host counts as alive while its heartbeats arrive.
 const (
-	// Hosts are probed every probeInterval, or every hurriedInterval while they are new, or in the ring but not alive.
+	// A host is probed every probeInterval. fastProbeInterval applies while it is joining, or while it is in the ring but not alive.
 	probeInterval, hurriedInterval = time.Second, 50 * time.Millisecond
-	// A host leaves the ring after so many probes without an answer. One that is alive also has aliveGrace.
+	// A host leaves the ring after probeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
 	probeMisses, aliveGrace = 3, 3 * time.Second
 	// fullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
 	fullSizeMisses = 4
-	// namelessGrace is how long a host of the previous process stays without being a member.
+	// adoptedPeerGrace is how long a host that was taken over from a previous process is kept if it does not appear as a group member.
 	namelessGrace = 30 * time.Second
 )
 
-// peer is another host, as the probes know it.
+// peer holds the probe state of another host.
 type peer struct {
 	Host
-	inRing     bool      // its kernel answers
+	inRing     bool      // its kernel replies to probes
 	includesUs bool      // its last probe said that this host is in its ring
-	since      time.Time // when it became known, or alive
-	stirred    time.Time // then, or when it last probed from outside the ring
+	since      time.Time // when it became known, or became alive again
+	stirred    time.Time // like since, but also reset by each probe that it sends while outside the ring
 	answered   time.Time
-	probed     time.Time
-	misses     int
+	probed     time.Time // zero if a probe is due immediately
+	misses     int       // probes sent since the last reply
 
-	fullSize       int       // bytes of the largest packet that the tunnel should carry to it; 0 until the tunnel is written
-	fullSizeSent   time.Time // when it was last sent such a probe
-	fullSizeMissed int       // how many of its own it has announced since the last one arrived
+	fullSize       int       // the size of a full-size probe in bytes; 0 until the tunnel is configured
+	fullSizeSent   time.Time // when the last full-size probe was sent to it
+	fullSizeMissed int       // full-size probes that it has announced since the last one arrived
 }
 
 func (p *peer) due() time.Time {
 	if p.inRing && !p.Alive || !p.inRing && p.probed.Sub(p.stirred) < probeInterval {
 		return p.probed.Add(hurriedInterval)
 	}
-	return p.probed.Truncate(probeInterval).Add(probeInterval) // all at once, so that an idle host sleeps
+	return p.probed.Truncate(probeInterval).Add(probeInterval) // aligned for all peers, so that an idle host wakes up only once
 }
 
-// lost reports that its last probes went unanswered.
+// lost reports whether the peer has missed enough probes to leave the ring.
 func (p *peer) lost(now time.Time) bool {
 	return p.misses >= probeMisses && (!p.Alive || now.Sub(p.answered) > aliveGrace)
 }
 
-// A probe is an ARP probe (RFC 5227) for tunnelAddress, sent to one host. Its kernel answers, whether or not the VIP process runs. The
-// target hardware address, which ARP ignores, is that host's if it is in the sender's ring.
+// A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not
+// running there. ARP ignores the target hardware address, so this field serves as a flag: it is non-zero if the receiver is in the
+// sender's ring.
 //
-// A small probe also passes a network that drops IP fragments, whereas a client's full-size packet does not. So once a second, a host
-// sends a second probe that is padded to full size, and announces it by one extra byte in the small probe. The receiver counts the
-// announced probes that are missing, because the kernel's answers to both probes look the same. Hosts of 0.3 announce none.
+// A small probe also crosses a network that drops IP fragments, but a client's full-size packet does not. So once a second, a host
+// sends a second probe that is padded to full size, and announces it with one extra byte in the small probe. The kernel's replies to
+// both probes look the same, so it is the receiver that counts the missing full-size probes. Release 0.3 announces no such probes.
 const (
-	headerBytes   = 14 // of Ethernet
+	headerBytes   = 14 // the Ethernet header
 	hardwareBytes = 6
 	arpType       = 0x0806
-	arpBytes      = 42
-	arpOperation  = 21 // the offset of its low byte in the frame
-	arpTarget     = 32
+	arpBytes      = 42 // a whole ARP frame
+	arpOperation  = 21 // the low byte of the operation
+	arpTarget     = 32 // the target hardware address
 	arpRequest    = 1
 )
 
@@ -69,20 +72,21 @@ func probeFrame(from, to hostID, p *peer) []byte {
 	if p.inRing {
 		target = to.hardware()
 	}
+	// The header has the EtherType, the hardware type (Ethernet), the protocol type (IPv4), both address lengths, and the operation.
 	header := []byte{arpType >> 8, arpType & 0xff, 0, 1, 0x08, 0, hardwareBytes, 4, 0, arpRequest}
 	return slices.Concat(to.hardware(), from.hardware(), header, from.hardware(), netip.IPv4Unspecified().AsSlice(), target, tunnelAddress().AsSlice())
 }
 
-// sign is a probe of another host, or its answer to ours.
+// probeMessage is a received probe, or a received reply to a probe of this host.
 type sign struct {
 	from       hostID
 	answer     bool
 	includesUs bool
-	// fullSize marks a padded probe, and announces a small probe that was sent together with one.
+	// fullSize is set for a padded probe. announcesFullSize is set for a small probe that was sent together with a padded one.
 	fullSize, announces bool
 }
 
-// listen passes the signs on until the socket is closed.
+// receiveProbes decodes the frames from the socket and sends them to messages, until the socket is closed.
 func listen(ctx context.Context, socket *ether.Socket, signs chan<- sign) {
 	var frame [arpBytes + 2]byte // enough to tell the three sizes apart
 	for {
@@ -116,20 +120,23 @@ func (t *Tunnel) hear(s sign, now time.Time) {
 	case s.fullSize:
 		p.fullSizeMissed = 0
 	case s.answer:
-		if p.answered, p.misses = now, 0; !p.inRing {
-			p.inRing, p.probed = true, time.Time{} // it waits to hear that
+		p.answered, p.misses = now, 0
+		if !p.inRing {
+			p.inRing = true
+			p.probed = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
 		}
 	case !p.inRing:
 		p.includesUs = s.includesUs
 		p.stirred = now
 	default:
-		if p.includesUs = s.includesUs; !p.includesUs && p.misses == 0 { // it has started again
+		p.includesUs = s.includesUs
+		if !p.includesUs && p.misses == 0 { // the peer's process has restarted, so probe it at once
 			p.probed = time.Time{}
 		}
 	}
 }
 
-// judge takes the hosts out of the ring that no longer answer.
+// dropLostPeers removes the hosts that no longer reply from the ring.
 func (t *Tunnel) judge(now time.Time) {
 	for _, p := range t.peers {
 		if p.inRing && !p.due().After(now) && p.lost(now) {
@@ -138,7 +145,8 @@ func (t *Tunnel) judge(now time.Time) {
 	}
 }
 
-// sendProbes ignores errors, because a probe that was not sent counts as lost.
+// sendProbes sends a small probe to a host, and once a second also a full-size probe. It ignores errors, because a probe that was not
+// sent simply counts as lost.
 func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	frame := probeFrame(t.self, to, p)
 	second := now.Truncate(probeInterval)
@@ -153,7 +161,7 @@ func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	_ = t.socket.Send(padded)
 }
 
-// probe sends the probes that are due, and returns when the next one is.
+// sendDueProbes sends the probes that are due, and returns the time of the next probe.
 func (t *Tunnel) probe(now time.Time) time.Time {
 	next := now.Truncate(probeInterval).Add(probeInterval)
 	for id, p := range t.peers {
