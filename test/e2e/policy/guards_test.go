@@ -11,11 +11,12 @@ import (
 	"headgate/test/kit/backend"
 )
 
-// The tests in the files guards*_test.go combine policies with the other features of a route (docs/design/0031-guards.md).
+// This file has helpers for the tests that combine access control with other features of a route, such as rewrites and mirrors. A site
+// is a test fixture with its own namespace and hostname, and an echo backend named "web".
 
 const requireKeys = "authenticate: [{apiKey: {secret: keys}}]"
 
-// newGuardedSite has the Secret "keys" with the consumer bob, and the Secret "staff" with the user ann.
+// newSiteWithCredentials returns a site with an API key for bob in the Secret "keys", and a password for ann in the Secret "staff".
 func newGuardedSite(t *testing.T, d *daemon) *site {
 	t.Helper()
 	s := d.site(t)
@@ -28,7 +29,7 @@ func basicHeader(user string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":password-of-"+user))
 }
 
-// recordingBackend serves an echo that responds with 404 to a path that contains "missing".
+// startRecordingBackend starts a Service that records and echoes requests. It returns 404 for paths that contain "missing".
 func (s *site) recordingBackend(name string) *backend.Backend {
 	rec := &backend.Backend{Name: name, Handler: func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "missing") {
@@ -71,7 +72,8 @@ func (s *site) neverRecorded(rec *backend.Backend, texts ...string) {
 
 func (s *site) serviceURL(name string) string { return "http://" + name + "." + s.namespace + ".svc" }
 
-// subdomainIngress is like ingress for the host SUBDOMAIN.s.host, and its path may be a regular expression. It returns the URL of the host.
+// subdomainIngress applies an Ingress that routes a path of <subdomain>.<site's host> to "web", and returns the URL of that host. path
+// may be a regular expression, policies is a comma-separated list, and annotations alternates names and values.
 func (s *site) subdomainIngress(subdomain, path, policies string, annotations ...string) string {
 	s.t.Helper()
 	all := []string{"headgate.io/policies", policies}
@@ -93,6 +95,7 @@ func ruleWithFilter(path, filter string) string {
 	return fmt.Sprintf("{matches: [{path: {value: %q}}], filters: [%s], backendRefs: [{name: web, port: 80}]}", path, filter)
 }
 
+// The proxy stores a large policy once, and all routes refer to that copy. Every route must enforce it, and follow when it changes.
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	s := newGuardedSite(t, shared)

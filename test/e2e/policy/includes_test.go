@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The administrator's directives hold in the locations that policies add later, and after a boot without the daemon.
+// An administrator can add nginx directives through files in includeDir, with a folder for each nginx context. The directives must
+// also apply to routes for which a policy adds a new nginx location, and after a reboot, before the daemon runs.
 func TestOwnDirectivesWithPolicies(t *testing.T) {
 	t.Parallel()
 	dir := product.PublicDir(t)
@@ -28,7 +29,7 @@ func TestOwnDirectivesWithPolicies(t *testing.T) {
 	s := d.site(t)
 	s.configMap("pages", "403.html", "refused")
 	s.policy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
-	s.ingress("plain", "/", "")
+	s.ingress("plain", "/", "") // name, path, policies
 	s.ingress("site", "/site", "site")
 	s.gateway("site")
 	s.route("timed", "", "{timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
@@ -43,11 +44,13 @@ func TestOwnDirectivesWithPolicies(t *testing.T) {
 		}
 	}
 	hold("after the start")
+	// The policy's error page also applies to a request that an included directive denies.
 	s.shows(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
 	for _, log := range []string{"own.log", "access.log"} {
 		product.Mentions(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
 	}
 
+	// Simulate a reboot, and start only nginx. It must use the saved copies of the files, even though one of them is gone.
 	d.Stop()
 	product.Must(t, errors.Join(os.RemoveAll(d.RuntimeDir), os.RemoveAll(filepath.Join(dir, "location"))))
 	d.Configure(accessLog + "proxy: {workerProcesses: 1}")

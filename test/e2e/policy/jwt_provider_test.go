@@ -26,15 +26,16 @@ import (
 	"headgate/test/kit/product"
 )
 
-// keyServer is an issuer with discovery. It signs with key, and also publishes former if that is set.
+// keyServer is a fake JWT issuer with OpenID discovery and a JWKS endpoint. It signs tokens with key, and publishes both key and the
+// optional previousKey.
 type keyServer struct {
 	t           *testing.T
 	url         string
 	key, former atomic.Pointer[jose.JSONWebKey]
 	certificate atomic.Pointer[tls.Certificate]
-	movedTo     atomic.Pointer[string]
+	movedTo     atomic.Pointer[string] // if set, the JWKS endpoint redirects there
 	down        atomic.Bool
-	fetches     atomic.Int32
+	fetches     atomic.Int32 // how often the keys were downloaded
 }
 
 func newKeyServer(t *testing.T, url string) *keyServer {
@@ -43,7 +44,7 @@ func newKeyServer(t *testing.T, url string) *keyServer {
 	return k
 }
 
-// listen serves TLS on loopback, under a host that leads there.
+// listenTLS serves HTTPS on loopback, with a certificate for host. host is a name or IP address that must lead to loopback.
 func (k *keyServer) listen(authority *tls.Certificate, host string) *keyServer {
 	template := &x509.Certificate{DNSNames: []string{host}}
 	if address := net.ParseIP(host); address != nil {
@@ -90,13 +91,13 @@ func (k *keyServer) token() string {
 	return signJWT(k.t, jose.EdDSA, k.key.Load(), jwtClaims{"iss": k.url}, nil)
 }
 
-// acceptsTokensOf serves /NAME with a policy of that name.
+// routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for its jwt block.
 func (s *site) acceptsTokensOf(name string, k *keyServer, fields string) {
 	s.policy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", k.url, fields))
 	s.ingress(name, "/"+name, name)
 }
 
-// loopbackNames starts a DNS server for which each name is 127.0.0.1.
+// startLoopbackDNS starts a DNS server that resolves every name to 127.0.0.1, and returns its address.
 func loopbackNames(t *testing.T) string {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -107,11 +108,13 @@ func loopbackNames(t *testing.T) string {
 		}
 		_ = w.WriteMsg(reply)
 	})}
-	go func() { _ = server.ActivateAndServe() }() // it ends with its socket
+	go func() { _ = server.ActivateAndServe() }() // returns when the socket is closed
 	t.Cleanup(func() { _ = socket.Close() })
 	return socket.LocalAddr().String()
 }
 
+// The gateway must fetch the keys of an issuer at a DNS name, at an IP address, at a Service, and behind one of its own Ingresses. It
+// must follow key rotations, and keep the keys over restarts. The result "web" means that a request reached the backend.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", loopbackNames(t)))
@@ -128,15 +131,17 @@ func TestJWTProviders(t *testing.T) {
 	s.backend("own", servers["behind"])
 	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
 ---
-{kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate, tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
+{kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate,
+    tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
  http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: own, port: {number: 80}}}}]}}]}}`)
 	for name, k := range servers {
 		s.acceptsTokensOf(name, k, "ca: ca")
 	}
+	// This issuer later gets a certificate for the wrong name, after which its new keys must not be fetched.
 	replaced := newKeyServer(t, "").listen(authority, "127.0.0.1")
 	s.acceptsTokensOf("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
 
-	// A connection to 0.0.0.0 would arrive at the server on loopback.
+	// The gateway must not follow a redirect to 0.0.0.0, which would reach a server on loopback.
 	refused, moved := newKeyServer(t, "").listen(authority, "0.0.0.0"), newKeyServer(t, "").listen(authority, "127.0.0.1")
 	moved.movedTo.Store(new(refused.url + "/keys"))
 	s.acceptsTokensOf("moved", moved, "ca: ca")
@@ -144,7 +149,7 @@ func TestJWTProviders(t *testing.T) {
 	s.policy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
 	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
-		t.Errorf("lint has asked a provider:\n%s", out)
+		t.Errorf("lint should succeed without contacting an issuer:\n%s", out)
 	}
 	d.Start()
 	for name, k := range servers {
@@ -168,6 +173,7 @@ func TestJWTProviders(t *testing.T) {
 		return nil
 	})
 
+	// Pause the daemon, so that the nginx workers have to fetch rotated keys by themselves.
 	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
 	func() {
 		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
@@ -179,7 +185,7 @@ func TestJWTProviders(t *testing.T) {
 		s.refusesJWT(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
 	}()
 
-	// The new daemon fetches the rotated keys. The one after it can only have them from the disk.
+	// After the first restart, the daemon fetches the rotated keys. Before the second, the issuers go down, so the keys must come from disk.
 	restart := func() {
 		d.Stop()
 		d.Start()
@@ -198,14 +204,16 @@ func TestJWTProviders(t *testing.T) {
 	}
 }
 
-// The provider adds a key, which the workers fetch themselves, and then publishes the same keys as before.
+// The issuer adds a key, which the nginx workers fetch by themselves, and then withdraws it. The workers must drop that key, even
+// though the issuer's key set is now the same as at the start.
 func TestJWTKeyThatIsTakenBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	k := newKeyServer(t, "http://id."+s.namespace+".svc")
 	s.backend("id", k)
 	daemonFetches := func(done func(stored string) bool) {
-		s.configMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority")))) // another one ends the daemon's pause
+		// Changing the CA makes the daemon fetch the keys again at once.
+		s.configMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority"))))
 		s.eventually(func() error {
 			if stored, err := os.ReadFile(s.Path("state/providers.json")); err != nil || !done(string(stored)) {
 				return errors.Join(errors.New("the daemon has not stored the keys"), err)
@@ -231,7 +239,8 @@ func TestJWTKeyThatIsTakenBack(t *testing.T) {
 	s.expect(withJWT("/api", k.token()), "web")
 }
 
-// followsARotation checks that the workers fetch a new key themselves, and not for each token.
+// expectKeyRotation rotates the issuer's key. The workers must accept the new key and reject the old one, and fetch the keys at most
+// once every ten seconds.
 func (s *site) followsARotation(path string, k *keyServer) {
 	s.t.Helper()
 	old, started, before := k.token(), time.Now(), k.fetches.Load()

@@ -24,7 +24,7 @@ import (
 
 type jwtClaims map[string]any
 
-// signJWT makes a token of the issuer "app" for the audience "shop". changes replace claims, and nil removes one.
+// signJWT returns a token from the issuer "app" for the audience "shop". changes overrides claims, and a nil value removes a claim.
 func signJWT(t *testing.T, algorithm jose.SignatureAlgorithm, key any, changes jwtClaims, header map[jose.HeaderKey]any) string {
 	t.Helper()
 	claims := jwtClaims{"iss": "app", "aud": "shop", "sub": "ann", "exp": time.Now().Add(time.Hour).Unix(), "jti": rand.Text()}
@@ -43,7 +43,7 @@ func signJWT(t *testing.T, algorithm jose.SignatureAlgorithm, key any, changes j
 
 func withJWT(url, token string) httpclient.Request { return get(url, "Authorization: Bearer "+token) }
 
-// forgedJWT has the claims of one token, and the signature of another.
+// forgedJWT combines the header and claims of token with the signature of other.
 func forgedJWT(token, other string) string {
 	return token[:strings.LastIndex(token, ".")] + other[strings.LastIndex(other, "."):]
 }
@@ -61,6 +61,8 @@ func keySet(keys ...jose.JSONWebKey) string {
 	return string(text)
 }
 
+// Every supported algorithm must accept a valid signature and reject a forged one. In this file, each policy protects the path with
+// its name, and the result "web" means that the request reached the backend.
 func TestJWTAlgorithms(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -88,7 +90,7 @@ func TestJWTAlgorithms(t *testing.T) {
 		s.ingress(name, "/"+name, name, "ssl-redirect", "false")
 	}
 
-	// A failure that stayed in OpenSSL's queue would become an alert of this connection.
+	// Reuse one TLS connection. If a failed verification left an entry in OpenSSL's error queue, nginx would log an alert for it.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
 	for algorithm, key := range keys {
@@ -98,20 +100,22 @@ func TestJWTAlgorithms(t *testing.T) {
 		if got := s.await(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
 		}
-		s.refusesJWT(bad, "the signature of the token is invalid") // it ends like a remembered token
+		s.refusesJWT(bad, "the signature of the token is invalid") // has the same signature as a token that is now cached
 	}
 
-	// One in 128 of these has a number that begins with a zero byte.
+	// In about one of 128 ECDSA signatures, r or s starts with a zero byte, which is an edge case of their encoding.
 	for range 200 {
 		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
 		r.Via = connection
 		s.expect(r, "web")
 	}
 
+	// A key may be used only with its own algorithm. In particular, a public key must never work as an HMAC secret.
 	s.expect(withJWT("/one", signJWT(t, jose.RS256, rsaKey, nil, nil)), "web")
 	s.refusesJWT(withJWT("/one", signJWT(t, jose.PS256, rsaKey, nil, nil)), "the key of the token is unknown")
 	s.refusesJWT(withJWT("/one", signJWT(t, jose.HS256, public, nil, nil)), "the key of the token is unknown")
 	s.refusesJWT(withJWT("/all", signJWT(t, jose.HS256, public, nil, nil)), "the signature of the token is invalid")
+	// A key that is embedded in the token's header is not trusted.
 	_, stranger, _ := ed25519.GenerateKey(nil)
 	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(stranger).Public()}}
 	s.refusesJWT(withJWT("/all", signJWT(t, jose.EdDSA, stranger, nil, embedded)), "the signature of the token is invalid")
@@ -140,6 +144,7 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	}
 	s.expect(get("/shop", "Authorization: bearer  "+token), "web")
 
+	// A request without a token gets a challenge without an error code.
 	for _, r := range []httpclient.Request{
 		get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token),
 	} {
@@ -165,6 +170,7 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 		s.refusesJWT(withJWT("/shop", refused), why)
 	}
 
+	// optionalClaims allows claims to be absent. If present, exp is still checked, and so is aud if the policy lists audiences.
 	bare := sign(jwtClaims{"aud": nil, "exp": nil, "sub": nil})
 	s.await(withJWT("/any", bare), "web")
 	s.expect(withJWT("/any", sign(jwtClaims{"aud": "other"})), "web")
@@ -185,7 +191,8 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	s.expect(get("/cookie", "Cookie: Token="+token), "401")
 	s.refusesJWT(get("/cookie", "Cookie: token="+token+"; token=other"), "the request has more than one token")
 
-	// One connection has one worker, which remembers a token only for one policy, for its keys, and until it expires.
+	// Each nginx worker caches verified tokens, so use one connection to stay on one worker. A cached token must not be accepted after it
+	// expires, by another policy, or after its key is replaced.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
 	send := func(path, token string) httpclient.Response {
@@ -215,6 +222,7 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	s.expect(withJWT("/shop", token), "503")
 }
 
+// The email claim normally counts only if email_verified is true. trustEmail lifts that requirement.
 func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())
@@ -224,7 +232,7 @@ func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 			`allow: [{claims: {email: ["*@shop.test"]}}]`, trust))
 		s.ingress(name, "/"+name, name)
 	}
-	// One connection has one worker, which remembers the tokens that it has verified.
+	// Stay on one nginx worker, so that the strict policy is tested with a token that this worker has already cached.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
 	for _, verified := range []any{false, nil} {
@@ -236,6 +244,7 @@ func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 	}
 }
 
+// A client IP that keeps sending bad signatures gets 429. Other clients are not affected.
 func TestJWTFailuresOfAnAddressAreBounded(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())

@@ -12,13 +12,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// counts waits for a line of the metrics.
+// awaitMetric waits until the gateway's Prometheus metrics contain exactly this line.
 func (s *site) counts(line string) {
 	s.t.Helper()
 	s.settle()
 	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.Scrape(s.t.Context()).Body })
 }
 
+// By default, a policy's limits count per client IP, across all routes that use the policy. The RateLimit headers describe the limit
+// that is closest to exhaustion. In this file, the result "web" means that a request reached the backend.
 func TestLimitsByAddress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -50,12 +52,14 @@ func TestLimitsByAddress(t *testing.T) {
 	s.await(get(routes+"/rate"), "429")
 }
 
+// Each consumer of the free plan may send one request, and each plan three in total. Rejected requests do not count.
 func TestLimitsByIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	key := func(name string) string { return strings.Repeat(name, 12) }
 	as := func(name string) httpclient.Request { return get("/", "X-Api-Key: "+key(name)) }
 	s.secret("free", "ann", key("ann"), "bob", key("bob"))
+	// This Secret also has a consumer named ann, with eve's key. It must not share the limit of the free ann.
 	s.secret("paid", "ann", key("eve"), "joe", key("joe"))
 	s.policy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
 	s.policy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
@@ -88,15 +92,16 @@ func TestQuotasSurvive(t *testing.T) {
 	left("the start", "29")
 	allow("40")
 	left("an edit", "38")
-	s.ingress("web", "/", "quota", "proxy-buffering", "on")
+	s.ingress("web", "/", "quota", "proxy-buffering", "on") // this annotation changes nginx.conf
 	left("a reload", "37")
 
-	d.Stop() // and the proxy with it
+	d.Stop() // also stops nginx
 	product.Must(t, os.RemoveAll(d.RuntimeDir))
 	d.Start()
 	d.Settle(t)
 	left("a reboot", "36")
 
+	// Concurrent clients must get exactly the remaining 36 requests.
 	var clients sync.WaitGroup
 	var served atomic.Int32
 	for range 8 {
@@ -108,9 +113,11 @@ func TestQuotasSurvive(t *testing.T) {
 			}
 		})
 	}
-	if clients.Wait(); served.Load() != 36 {
+	clients.Wait()
+	if served.Load() != 36 {
 		t.Errorf("the workers have served %d of the last 36 requests", served.Load())
 	}
+	// This log message would mean that the proxy could not keep its counters on disk.
 	if errors := product.ErrorLogs(d.Dir); strings.Contains(errors, "counted in memory") {
 		t.Error(errors)
 	}

@@ -1,5 +1,7 @@
-// Package policy_test serves EdgePolicies from a folder of manifests, with the real binary and nginx. Tests share one daemon unless they
-// stop it or need another configuration; each has a namespace and host names of its own.
+// Package policy_test tests EdgePolicy, headgate's custom resource for authentication, rate limits, caching and similar features. It
+// runs the real binary and nginx, and supplies the objects as a folder of manifests.
+//
+// Tests share one daemon, unless they stop it or need another configuration. Each test has its own namespace and hostnames.
 package policy_test
 
 import (
@@ -28,22 +30,22 @@ func TestMain(m *testing.M) {
 	}, product.Headgate))
 }
 
-// daemon is `headgate run` with its proxy.
+// daemon is a `headgate run` process together with its nginx.
 type daemon struct {
 	*product.Gateway
-	edits    atomic.Int32 // files that were written
-	settling sync.Mutex   // guards settled
-	settled  int32        // edits that are known to be in force
+	edits    atomic.Int32 // counts the changes to manifest files
+	settling sync.Mutex   // guards syncedEdits
+	settled  int32        // how many of the edits the proxy is known to serve
 }
 
-// newDaemon takes top-level keys of the configuration. Nothing runs before Start.
+// newDaemon prepares a daemon, which runs once Start is called. settings is YAML with top-level keys of headgate.yaml.
 func newDaemon(tb testing.TB, settings string) *daemon {
 	d := &daemon{Gateway: product.NewGateway(tb, settings)}
 	d.Write("classes.yaml", classes)
 	return d
 }
 
-// settle waits until all files that were written are in force, unless that is known.
+// awaitSync waits until the proxy serves all manifests written so far. It returns at once if none has changed since the last call.
 func (s *site) settle() {
 	s.t.Helper()
 	s.settling.Lock()

@@ -10,7 +10,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// shows checks the body and one header of a response, which is given as "Name: value".
+// expectPage sends a request, and checks the response's status, body and one header, given as "Name: start of the value".
 func (s *site) shows(r httpclient.Request, status, body, header string) {
 	s.t.Helper()
 	got := s.expect(r, status)
@@ -19,9 +19,12 @@ func (s *site) shows(r httpclient.Request, status, body, header string) {
 	}
 }
 
+// A policy's block "pages" replaces the bodies of error responses with files from a ConfigMap, such as 404.html or 5xx.json. That
+// covers errors from both the backend and the gateway, and keeps headers such as Retry-After.
 func TestPages(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
+	// The query selects the backend's status, as in /?404, and the body is always "own". /?hang never responds, and /?abort disconnects.
 	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var status int
 		switch _, err := fmt.Sscan(r.URL.RawQuery, &status); {
@@ -67,6 +70,7 @@ func TestPages(t *testing.T) {
 	s.expect(get(routes+"/once?200"), "200")
 	s.shows(get(routes+"/once?200"), "429", "slow", "RateLimit-Remaining: 0")
 
+	// After an invalid edit, the last good version of the policy stays in use.
 	s.policy("pages", "pages: {configMap: 'no name'}")
 	s.reports("pages", "is not the name of a ConfigMap")
 	s.shows(get("/?404"), "404", "gone", html)
@@ -74,6 +78,7 @@ func TestPages(t *testing.T) {
 	large := strings.Repeat("large ", 5000)
 	s.configMap("pages", "404.html", large)
 	s.shows(get("/?404"), "404", large, html)
+	// Without the ConfigMap, the backend's own responses pass through.
 	s.remove("configmap-pages")
 	s.reports("pages", "it does not exist")
 	s.shows(get("/?404"), "404", "own", "Retry-After: 7")

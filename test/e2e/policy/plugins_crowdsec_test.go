@@ -11,13 +11,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// localAPI imitates /v1/decisions/stream of CrowdSec. Like the real one, it sends each change only once.
+// fakeCrowdSecAPI imitates /v1/decisions/stream, from which clients of CrowdSec poll the list of banned IP addresses (decisions). Like
+// the real API, it sends each change only once.
 type localAPI struct {
 	mu             sync.Mutex // guards all fields
-	all            []string   // the decisions in force, as JSON
-	added, deleted []string   // those since the last poll
+	all            []string   // the active decisions, as JSON
+	added, deleted []string   // the changes since the last poll
 	breaksOnce     bool       // the next response ends early, and its changes are lost
-	downloads      int        // the polls that have asked for all decisions
+	downloads      int        // counts the polls that requested the full list
 }
 
 func banDecision(network string) string {
@@ -43,10 +44,11 @@ func (a *localAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		a.added, a.deleted, a.breaksOnce = nil, nil, false
 	})
-	_, _ = io.WriteString(w, body) // the plugin reports a body that breaks off
+	_, _ = io.WriteString(w, body) // the plugin would report an incomplete body
 }
 
-// bouncer runs the example crowdsec.lua with a list that is larger than the 256 KiB of r:call.
+// testCrowdSecPlugin runs the example plugin crowdsec.lua, which polls the bans in the background and returns 403 to banned clients.
+// The list is larger than 256 KiB, which is the limit for a response that a plugin fetches during a request.
 func (s pluginSite) bouncer() {
 	api := new(localAPI)
 	for i := range 5000 {
@@ -67,11 +69,12 @@ func (s pluginSite) bouncer() {
 
 	product.Until(s.t, "the task runs before the first request", polled(func() bool { return api.downloads > 0 }))
 	s.await(from("127.1.19.250"), "403")
-	for range 4 { // whichever worker answers
+	for range 4 { // repeat, to reach different nginx workers
 		s.expect(from("127.1.0.1"), "403")
 		s.expect(from("127.2.0.1"), "web")
 	}
 
+	// Ban a network, and lift the first ban.
 	api.locked(func() {
 		api.added = []string{banDecision("127.2.0.0/23")}
 		api.deleted = api.all[:1]
@@ -83,7 +86,7 @@ func (s pluginSite) bouncer() {
 		s.t.Error("the plugin has downloaded all bans again, instead of the changes")
 	}
 
-	// A failed poll lifts no ban. The next poll downloads all bans; a new configuration makes it come at once.
+	// A failed poll must not lift any ban, and the next poll must download the full list. Changing the interval triggers that poll at once.
 	api.locked(func() { api.all, api.breaksOnce = append(api.all, banDecision("127.3.0.1")), true })
 	product.Until(s.t, "a poll fails", polled(func() bool { return !api.breaksOnce }))
 	s.expect(from("127.2.1.1"), "403")

@@ -18,7 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The cases in testdata pin the stable interface.
+// This test covers `headgate plugin new` and `headgate plugin test`. It runs the test cases of the example plugins and of
+// testdata/plugins, which guard the stability of the Lua plugin API.
 func TestPluginCommands(t *testing.T) {
 	t.Parallel()
 	product.LookAt(t, "examples/plugins")
@@ -51,7 +52,8 @@ func TestPluginCommands(t *testing.T) {
 	printed(t, run(3, "plugin", "test", "metered.lua"), `unknown field "expcet"`)
 }
 
-// pluginSite has a daemon of its own, because it counts reloads and restarts.
+// pluginSite is the fixture for tests of Lua plugins. It has its own daemon, because the tests count nginx reloads and restart it. The
+// expected result of a request is a status, the name of the echo backend ("web"), or "closed" for an aborted connection.
 type pluginSite struct {
 	*site
 	dir string
@@ -62,7 +64,7 @@ func (s pluginSite) install(name, source string) {
 	s.edits.Add(1)
 }
 
-// use serves the path /NAME with a policy of that name, and further fields for its plugin.
+// routeWithPlugin serves the path /<name> with a policy that runs one plugin. entry holds the plugin's YAML fields, such as "name: p".
 func (s pluginSite) use(name, entry string) {
 	s.policy(name, "plugins: [{"+entry+"}]")
 	s.ingress(name, "/"+name, name)
@@ -107,6 +109,7 @@ func TestPlugins(t *testing.T) {
 	s.withOtherBlocks()
 	s.replacesBodies()
 
+	// The last good version of a broken plugin survives a restart, as does a plugin that was installed with `headgate apply`.
 	s.install("p", answering(201))
 	s.expect(get("/p"), "201")
 	s.install("p", "return {")
@@ -117,7 +120,7 @@ func TestPlugins(t *testing.T) {
 	s.expect(get("/applied"), "202")
 }
 
-// versions replaces a file in all the ways that can go wrong.
+// testEdits edits a plugin's file. A version that does not load leaves the last good version in use, and a missing file fails closed.
 func (s pluginSite) versions() {
 	s.install("p", answering(201))
 	s.expect(get("/p"), "201")
@@ -143,6 +146,7 @@ func (s pluginSite) versions() {
 	s.expect(get("http://"+s.routeHost+"/"), "500")
 }
 
+// testApplyCommands manages a plugin with `headgate apply`, `get`, `delete` and `rollback`.
 func (s pluginSite) applied() {
 	file := s.Path("applied.lua")
 	apply := func(source string) string {
@@ -169,6 +173,7 @@ func (s pluginSite) applied() {
 	s.expect(get("/applied"), "202")
 }
 
+// testCountersPerPolicy uses one rate-limiting plugin in several policies. Each policy has its own configuration and counters.
 func (s pluginSite) countsPerPolicy() {
 	s.install("tenant", product.Read(s.t, "testdata/plugins/metered.lua"))
 	s.policy("tenants", "plugins: [{name: tenant, config: {perMinute: 2}}]")
@@ -176,7 +181,7 @@ func (s pluginSite) countsPerPolicy() {
 	s.policy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
 	s.ingress("other", "/other", "other")
 	s.use("wrong", "name: tenant, config: {perMinut: 1}")
-	for _, want := range []string{"web", "web", "429"} { // whichever worker answers
+	for _, want := range []string{"web", "web", "429"} { // the workers share the counter
 		s.expect(get("/metered", "X-Tenant: acme"), want)
 	}
 	s.expect(get("/other", "X-Tenant: acme"), "web")
@@ -186,7 +191,8 @@ func (s pluginSite) countsPerPolicy() {
 	printed(s.t, s.Output("explain", "http://"+s.host+"/metered"), "plugin tenant of policy "+s.namespace+"/tenants")
 }
 
-// requests covers what happens while a plugin waits, and what only the router's short way could lose.
+// testRequestHandling checks that identity headers set by a plugin reach the backend, that a waiting request keeps its version of a
+// plugin that is replaced meanwhile, that an endless loop fails only its own request, and that a plugin can edit a streamed body.
 func (s pluginSite) requests() {
 	arrived, release := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(arrived); <-release }))
@@ -224,7 +230,7 @@ func (s pluginSite) requests() {
 		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.Header, newer.Header)
 	}
 
-	// The tag is split over two pieces of a long page.
+	// The plugin inserts its banner before </body>, even though that tag is split between two chunks.
 	page := strings.Repeat("x", 200_000)
 	s.backend("pages", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
@@ -239,6 +245,7 @@ func (s pluginSite) requests() {
 	}
 }
 
+// testOutgoingCalls checks that a plugin's HTTPS calls verify the server's CA and name, and cannot go to forbidden addresses.
 func (s pluginSite) calls() {
 	authority := product.Issue(s.t, nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
@@ -262,8 +269,9 @@ func (s pluginSite) calls() {
 	s.reports("denied", "AddressRefused")
 }
 
-// withOtherBlocks has a body hook, which takes Accept-Encoding from the backend but not from compress. And it has a cache behind plugins
-// that verify a user and change nothing, so that only the backend tells the users apart.
+// testWithCompressionAndCache combines plugins with other features of a policy:
+//   - A plugin that reads the response body hides Accept-Encoding from the backend, but the gateway still compresses the response.
+//   - If a plugin reads a header or cookie to check a user, the cache keeps separate entries per user.
 func (s pluginSite) withOtherBlocks() {
 	s.install("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
 	s.policy("plain", "plugins: [{name: plain}], compress: true")
@@ -297,12 +305,12 @@ func (s pluginSite) withOtherBlocks() {
 	}
 }
 
-// replacesBodies covers the bodies that `headgate plugin test` cannot send: those of HTTP/2, in chunks, and in a file.
+// testSetBody replaces request bodies that `headgate plugin test` cannot simulate: HTTP/2, chunked, and buffered on disk.
 func (s pluginSite) replacesBodies() {
 	s.install("short", `return { access = function(r) r:set_body("new") end }`)
 	s.use("short", "name: short")
 	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // a body that breaks off fails the comparison
+		body, _ := io.ReadAll(r.Body) // a read error shows up as a wrong body
 		_, _ = fmt.Fprintf(w, "%d %s", r.ContentLength, body)
 	}))
 	for _, scheme := range []string{"http", "https"} {

@@ -11,6 +11,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A policy's block "proxy" sets size limits, buffering and timeouts, and "compress" enables gzip. Here the policy "site" applies to
+// the Ingresses and the Gateway, and the policy "other" overrides it for the rule /other.
 func TestProxyAndCompress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -35,7 +37,7 @@ func TestProxyAndCompress(t *testing.T) {
 	routes := "http://" + s.routeHost
 	s.await(get(routes+"/?header"), "200")
 
-	// A client that asks first gets the refusal before it sends the body.
+	// With Expect: 100-continue, the client receives a 413 before it sends the body, which avoids a race with the closing connection.
 	upload := func(url string, bytes int) httpclient.Request {
 		via := s.transport("")
 		via.ExpectContinueTimeout, via.DisableKeepAlives = product.WaitTimeout, true
@@ -52,9 +54,10 @@ func TestProxyAndCompress(t *testing.T) {
 			t.Errorf("%s has %v", url, h)
 		}
 	}
-	s.expect(upload("/own", 2<<10), "413")
+	s.expect(upload("/own", 2<<10), "413") // the Ingress's annotation overrides the policy
 
-	// The nearest block wins whole.
+	// The rule's block replaces the Gateway's block entirely. So /other streams request bodies (length -1), and has the default header
+	// buffer.
 	for path, length := range map[string]string{"/": "3", "/other": "-1"} {
 		r := upload(routes+path, 3)
 		r.Via = httpclient.WithoutLength(r.Via)
@@ -68,6 +71,7 @@ func TestProxyAndCompress(t *testing.T) {
 		t.Errorf("compress: false gives %v", h)
 	}
 
+	// After an invalid edit, the last good version of the policy stays in use.
 	s.policy("site", "compress: true, proxy: {maxBodySize: 2m}")
 	s.reports("site", "is not a size")
 	s.expect(upload("/", 2<<20), "200")

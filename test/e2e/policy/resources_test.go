@@ -18,7 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// awaitResource waits until the status shows a resource that meets a condition.
+// awaitResource waits until the daemon's status lists a matching resource. A resource is anything that can run out, such as
+// connections, disk space or a store in shared memory.
 func (s *site) awaitResource(kind string, holds func(admin.Resource) bool) {
 	s.t.Helper()
 	s.Await(s.t, "the status shows the use of "+kind, func(status admin.Status) bool {
@@ -39,8 +40,8 @@ func TestResourcesAreReported(t *testing.T) {
 	t.Log(s.Output("status"))
 }
 
-// floodFromManyClients sends one request for each client IP. It uses several connections, so that the flood ends before its first
-// buckets expire, even if a busy machine delays each response.
+// floodFromManyClients sends one request from each of many client IPs. It uses several connections, so that even on a busy machine the
+// flood ends before its first rate limit counters expire.
 func (s *site) floodFromManyClients(clients int) {
 	const connections = 8
 	var senders sync.WaitGroup
@@ -56,6 +57,8 @@ func (s *site) floodFromManyClients(clients int) {
 	senders.Wait()
 }
 
+// The namespace "noisy" overflows the shared memory for rate limits. The namespace "quiet" must keep its state: an exhausted rate
+// limit, an open circuit breaker and a used connection slot.
 func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
@@ -125,7 +128,8 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	}
 }
 
-// bufferedBytes adds up the temporary files of responses. nginx deletes their names at once, so they are found through the workers.
+// bufferedBytes returns the total size of the responses that nginx buffers on disk. nginx unlinks those files at once, so this
+// function finds them among the workers' open file descriptors.
 func bufferedBytes(workers []admin.Worker) (total int64) {
 	for _, worker := range workers {
 		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", worker.PID))
@@ -139,6 +143,8 @@ func bufferedBytes(workers []admin.Worker) (total int64) {
 	return total
 }
 
+// Clients that do not read their downloads make nginx buffer responses on disk. One namespace may use only its share of
+// proxy.bodySpace, so that another namespace can still receive uploads. All downloads must complete nevertheless.
 func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	t.Parallel()
 	const namespaceShare = 4 << 20

@@ -20,27 +20,30 @@ import (
 	"headgate/test/kit/product"
 )
 
-// missingNames starts a DNS server for which no name exists.
+// startNXDomainDNS starts a DNS server that reports every name as nonexistent, and returns its address.
 func missingNames(t *testing.T) string {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &dns.Server{PacketConn: socket, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		_ = w.WriteMsg(new(dns.Msg).SetRcode(question, dns.RcodeNameError))
 	})}
-	go func() { _ = server.ActivateAndServe() }() // it ends with its socket
+	go func() { _ = server.ActivateAndServe() }() // returns when the socket is closed
 	t.Cleanup(func() { _ = socket.Close() })
 	return socket.LocalAddr().String()
 }
 
-// clusterProvider is an OpenID provider in the cluster. Like Keycloak, it builds its issuer from the headers Host and X-Forwarded-Proto.
-// It has no login page: a code is the nonce of the login, a space, and the number of groups that the user is in beside "staff".
+// fakeOIDCProvider is an OpenID Connect provider that runs as a Service. Like Keycloak, it derives its issuer URL from the headers
+// Host and X-Forwarded-Proto.
+//
+// It has no login page. Instead, a test makes up the authorization code "<nonce> <n>", and gets an ID token for a user who is in the
+// group "staff" and in n other groups.
 type clusterProvider struct {
 	*keyServer
-	// seconds is the lifetime of access tokens. They are numbered, and so show whether a session was refreshed.
+	// lifetimeSeconds is the lifetime of new access tokens. issued numbers the tokens, so that a test can see a refresh.
 	seconds, issued atomic.Int32
 }
 
-// groupIDs returns IDs that are as long as those of Entra ID, and then the group "staff".
+// groupIDs returns count IDs of 36 characters, as Microsoft Entra ID uses them, followed by "staff".
 func groupIDs(count int) []string {
 	var groups []string
 	for i := range count {
@@ -61,7 +64,8 @@ func (p *clusterProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response := map[string]any{"access_token": fmt.Sprint("access-", p.issued.Add(1)), "expires_in": p.seconds.Load()}
 		var nonce string
 		var groups int
-		if _, err := fmt.Sscan(r.FormValue("code"), &nonce, &groups); err == nil { // a refresh brings only an access token
+		// a refresh has no code, and gets only an access token
+		if _, err := fmt.Sscan(r.FormValue("code"), &nonce, &groups); err == nil {
 			claims := jwtClaims{"iss": issuer, "aud": "edge", "nonce": nonce, "groups": groupIDs(groups), "team": "blue"}
 			response["id_token"] = signJWT(p.t, jose.EdDSA, p.key.Load(), claims, nil)
 			response["refresh_token"] = strings.Repeat(rand.Text(), 62) // 1,612 bytes
@@ -72,7 +76,7 @@ func (p *clusterProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// provider starts a clusterProvider as the Service "id", and creates the Secret "sso" for its client.
+// startOIDCProvider starts the provider as the Service "id", and stores the gateway's client credentials in the Secret "sso".
 func (s *site) provider() *clusterProvider {
 	p := &clusterProvider{keyServer: newKeyServer(s.t, "")}
 	p.seconds.Store(3600)
@@ -81,12 +85,13 @@ func (s *site) provider() *clusterProvider {
 	return p
 }
 
-// loginAtService returns a block authenticate for the provider of the site. Its public name is not in DNS.
+// oidcLoginSpec returns the policy YAML for a login at that provider, with extra fields for its oidc block. The issuer's name does not
+// resolve, so the gateway has to use internalURL.
 func loginAtService(fields string) string {
 	return `authenticate: [{oidc: {issuer: "https://id.example.test", internalURL: "http://id.$NAMESPACE.svc", secret: sso, ` + fields + `}}]`
 }
 
-// visitor keeps cookies as a browser does.
+// browser is a test client that stores cookies.
 type visitor struct {
 	*site
 	jar http.CookieJar
@@ -97,7 +102,7 @@ func (s *site) visitor() visitor {
 	return visitor{s, jar}
 }
 
-// cookieHeader returns the header line that the visitor sends to a page.
+// cookieHeader returns the Cookie header line that the browser would send to a URL.
 func (v visitor) cookieHeader(page string) string {
 	var pairs []string
 	for _, cookie := range v.jar.Cookies(v.parse(page)) {
@@ -112,7 +117,7 @@ func (v visitor) parse(page string) *url.URL {
 	return parsed
 }
 
-// load requests a page until the response is as wanted, and stores its cookies.
+// load requests a page until the result is want, which is a status or the name of a backend. It stores the response's cookies.
 func (v visitor) load(page, want string, headers ...string) httpclient.Response {
 	v.t.Helper()
 	got := v.await(get(page, slices.Concat(headers, []string{"Accept: text/html", v.cookieHeader(page)})...), want)
@@ -126,7 +131,8 @@ func (v visitor) load(page, want string, headers ...string) httpclient.Response 
 	return got
 }
 
-// begin opens a page without a session, and returns the URL to which the provider would send a user with that many groups.
+// beginLogin opens a page without a session, which starts a login. It returns the callback URL to which the provider would redirect a
+// user with the given number of extra groups.
 func (v visitor) begin(origin string, groups int) string {
 	v.t.Helper()
 	query := v.parse(v.load(origin+"/", "303").Header.Get("Location")).Query()
@@ -134,7 +140,7 @@ func (v visitor) begin(origin string, groups int) string {
 	return origin + "/.headgate/callback?" + url.Values{"state": {query.Get("state")}, "code": {code}}.Encode()
 }
 
-// logIn returns the response of the application.
+// logIn completes a login, loads the page again, and returns the backend's response.
 func (v visitor) logIn(origin string, groups int) httpclient.Response {
 	v.t.Helper()
 	v.load(v.begin(origin, groups), "303")

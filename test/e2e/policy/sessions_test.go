@@ -11,6 +11,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This test covers OIDC logins, whose sessions the gateway stores in encrypted cookies. In the cases, the number passed to logIn and
+// beginLogin is the user's number of extra groups, which controls the size of the session. The result "303" is a redirect of the login
+// or logout flow, and "web" means that the backend responded.
 func TestSessions(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}", missingNames(t)))
@@ -34,6 +37,7 @@ func TestSessions(t *testing.T) {
 	}
 }
 
+// Page loads are redirected to the login, even through a service worker. Requests from scripts get 401.
 func serviceWorkerLoadsAPage(s *site, _ *clusterProvider) {
 	s.policy("login", loginAtService(""))
 	app := s.subdomainIngress("app", "/", "login")
@@ -48,6 +52,7 @@ func serviceWorkerLoadsAPage(s *site, _ *clusterProvider) {
 	v.load(app+"/.headgate/logout", "303", worker...)
 }
 
+// The cookies of unfinished logins must not pile up, while 20 tabs can still each finish their own login.
 func abandonedLoginsAreForgotten(s *site, _ *clusterProvider) {
 	s.policy("login", loginAtService(""))
 	app := s.subdomainIngress("app", "/", "login")
@@ -66,6 +71,7 @@ func abandonedLoginsAreForgotten(s *site, _ *clusterProvider) {
 	}
 }
 
+// A session that exceeds the size of one cookie is split, and no part is valid on its own.
 func largeSessionsAreSplit(s *site, _ *clusterProvider) {
 	s.policy("groups", loginAtService("")+", forward: {X-Groups: groups}")
 	s.policy("staff", loginAtService("")+", allow: [{claims: {groups: [staff]}}]")
@@ -102,6 +108,7 @@ func largeSessionsAreSplit(s *site, _ *clusterProvider) {
 	}
 }
 
+// With forwardTokens, the backend receives the session's current tokens. The backend for error pages does not.
 func backendGetsTheTokens(s *site, provider *clusterProvider) {
 	const public = ", except: [{path: /public}]"
 	s.policy("login", loginAtService("")+public)
@@ -112,7 +119,7 @@ func backendGetsTheTokens(s *site, provider *clusterProvider) {
 	v := s.visitor()
 	s.backendGot(v.logIn(app, 0), "Authorization", "", "X-Id-Token", "")
 
-	// The session began without the tokens, so the user logs in again.
+	// The existing session does not contain the tokens, so the user has to log in again.
 	s.policy("login", loginAtService("forwardTokens: {accessToken: Authorization, idToken: X-Id-Token}")+public)
 	provider.seconds.Store(1)
 	first := v.logIn(app, 0).Echo.Header
@@ -136,6 +143,7 @@ func backendGetsTheTokens(s *site, provider *clusterProvider) {
 	s.neverRecorded(pages, "access-")
 }
 
+// With cookieDomain, one login and one logout apply to all hosts in the domain that use the same policy.
 func oneSessionServesADomain(s *site, provider *clusterProvider) {
 	s.policy("login", loginAtService("cookieDomain: in.$HOST"))
 	s.policy("staff", "allow: [{claims: {groups: [staff]}}]")
@@ -147,9 +155,9 @@ func oneSessionServesADomain(s *site, provider *clusterProvider) {
 	apex := s.subdomainIngress("in", "/", "login")
 	closed := s.subdomainIngress("closed.in", "/", "login, nobody")
 	other := s.subdomainIngress("other.in", "/", "other")
-	outside := s.subdomainIngress("login", "/", "login") // its name only ends like the domain
+	outside := s.subdomainIngress("login", "/", "login") // login.<host> ends with in.<host>, but is not in that domain
 
-	// The session is large enough to lose claims, and only the board asks for the claim team.
+	// The session is so large that unused claims are dropped. The claim "team" must stay, although only the board needs it.
 	provider.seconds.Store(1)
 	v := s.visitor()
 	v.logIn(wiki, 10)
@@ -180,6 +188,7 @@ func oneSessionServesADomain(s *site, provider *clusterProvider) {
 	v.load(wiki+"/", "web")
 }
 
+// Browsers send the domain's session cookie to another namespace's hosts in that domain too. The gateway must remove it there.
 func tenantGetsNoDomainCookie(s *site, _ *clusterProvider) {
 	s.policy("login", loginAtService("cookieDomain: $HOST"))
 	app := s.subdomainIngress("app", "/", "login")
@@ -190,7 +199,7 @@ func tenantGetsNoDomainCookie(s *site, _ *clusterProvider) {
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	v := s.visitor()
 	v.logIn(app, 50)
-	// Gateway API's sessionPersistence names its cookie like this.
+	// The similarly named cookie of Gateway API's sessionPersistence must be kept.
 	const others = "a=1; headgate-session-0123abcd=pod"
 	cookies := v.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + others
 	check := func() {
@@ -200,13 +209,14 @@ func tenantGetsNoDomainCookie(s *site, _ *clusterProvider) {
 	check()
 	s.backendGot(s.expect(get(unrelated+"/", "Cookie: headgate-session-a=b"), "web"), "Cookie", "headgate-session-a=b")
 
-	// Browsers keep the cookie while the policy is broken, even if the mistake is in the name of the field.
+	// The cookie must still be removed while the policy is invalid, even if the typo is in cookieDomain itself.
 	s.policy("login", loginAtService("cookieDomian: $HOST"))
 	s.expect(get(app+"/"), "503")
 	check()
 }
 
-// publishProvider serves the provider under a name that is not in DNS, and returns a block authenticate for it.
+// publishProvider serves the provider through an Ingress of the gateway, under a name that does not resolve. The Ingress references
+// the given policies. The result is the policy YAML for a login at that provider.
 func (s *site) publishProvider(policies string) string {
 	_, port, _ := net.SplitHostPort(s.HTTPS)
 	authority := product.Issue(s.t, nil, "authority")
