@@ -1,6 +1,9 @@
-// Command restart is `make bench-restart`: what clients notice when parts of a gateway end or change at a steady
-// load: the proxy killed with -9 (master and workers, the master alone, a worker alone), the daemon restarted and
-// killed, and a reload for a profile that nginx.conf does not hold yet. See docs/performance.md.
+// Command restart implements `make bench-restart`. It sends requests at a steady rate, and measures failures and pauses when:
+//   - nginx is killed with SIGKILL (the master and all workers, only the master, or only one worker),
+//   - the headgate daemon is restarted or killed,
+//   - nginx reloads, because an Ingress needs new proxy settings.
+//
+// See docs/performance.md.
 package main
 
 import (
@@ -11,12 +14,12 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate string
-	rate     float64 // requests a second
-	repeats  int     // of each event
-	// around is the time that is looked at from the event on.
+	headgate string  // path of the binary
+	rate     float64 // requests per second
+	repeats  int     // how often each event is measured
+	// observeAfter is how long the measurement continues after the gateway has recovered.
 	around time.Duration
 }
 

@@ -26,23 +26,23 @@ const (
 	peers   = 4
 )
 
-// outcome is what clients noticed of one event.
+// eventResult holds the request statistics for one kind of event, with one segment per repetition.
 type outcome struct {
 	key, what string
 	segments  []*load.Segment
 }
 
-// bed is everything that runs.
+// testbed is a running gateway that reads its Kubernetes objects from a folder.
 type bed struct {
 	plan    plan
 	gateway *edge.Gateway
 	folder  string
-	routes  int
+	routes  int // number of routes that the gateway should serve
 }
 
-// event is one kind of disturbance.
+// event is a disruption whose effect on clients is measured.
 type event struct {
-	key, what string
+	key, what string // names in the JSON result ("" to omit it) and in the printed table
 	play      func(context.Context) error
 }
 
@@ -61,9 +61,9 @@ func (b *bed) events() []event {
 func measure(ctx context.Context, s *stage.Stage, p plan) ([]*outcome, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b, err := setUp(ctx, s, p)
 	if err != nil {
@@ -91,7 +91,7 @@ func measure(ctx context.Context, s *stage.Stage, p plan) ([]*outcome, error) {
 func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 	folder, err := s.Folder("manifests")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b := &bed{plan: p, folder: folder, routes: hosts}
 	if err := b.write("site.yaml", site()); err != nil {
@@ -101,7 +101,7 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 		Name: "edge", Binary: p.headgate, Manifests: folder, HTTP: address, HTTPS: "127.0.0.1:8443",
 		Workers: runtime.NumCPU(), KeepProxy: true,
 	}, b.complete)
-	return b, err //nolint:wrapcheck // it says what it did
+	return b, err //nolint:wrapcheck // the error already has context
 }
 
 func (b *bed) complete(status admin.Status) error {
@@ -111,7 +111,7 @@ func (b *bed) complete(status admin.Status) error {
 	return nil
 }
 
-// write puts a file into the folder as an editor or a deployment does: complete, by a rename.
+// writeManifest writes a manifest atomically, so that the daemon never reads a partial file.
 func (b *bed) write(name, text string) error {
 	temp := filepath.Join(b.folder, "."+name)
 	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
@@ -123,36 +123,36 @@ func (b *bed) write(name, text string) error {
 	return nil
 }
 
-// once plays an event, and gives what came from the moment before it on.
+// measureEvent triggers an event, and returns the request statistics from shortly before it until a while after the recovery.
 func (b *bed) once(ctx context.Context, g *load.Generator, e event) (*load.Segment, error) {
 	const before = 200 * time.Millisecond
-	g.Cut()
+	g.Cut() // Discard earlier requests.
 	if err := stage.Wait(ctx, before); err != nil {
-		return nil, err //nolint:wrapcheck // Ctrl-C
+		return nil, err //nolint:wrapcheck // only fails when interrupted
 	}
 	if err := e.play(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.gateway.Await(ctx, b.complete); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	if err := stage.Wait(ctx, b.plan.around); err != nil {
-		return nil, err //nolint:wrapcheck // Ctrl-C
+		return nil, err //nolint:wrapcheck // only fails when interrupted
 	}
 	return g.Cut(), nil
 }
 
-// processes gives nginx's master and workers.
+// nginxPIDs returns the process IDs of the nginx master and of its workers.
 func (b *bed) processes(ctx context.Context) (int, []int, error) {
 	status, err := b.gateway.Status(ctx)
 	if err != nil {
-		return 0, nil, err //nolint:wrapcheck // it says what it did
+		return 0, nil, err //nolint:wrapcheck // the error already has context
 	}
 	if status.Proxy.MasterPID == 0 {
 		return 0, nil, errors.New("the daemon names no master")
 	}
 	workers, err := netns.Children(status.Proxy.MasterPID)
-	return status.Proxy.MasterPID, workers, err //nolint:wrapcheck // it says what it did
+	return status.Proxy.MasterPID, workers, err //nolint:wrapcheck // the error already has context
 }
 
 func (b *bed) killProxy(ctx context.Context) error {
@@ -188,7 +188,7 @@ func kill(pids ...int) error {
 	return nil
 }
 
-// replaced waits until the daemon names another master: until then its status is of the old one.
+// awaitNewMaster waits until the daemon reports a new nginx master. Until then, its status still describes the killed nginx.
 func (b *bed) replaced(ctx context.Context, master int) error {
 	err := b.gateway.Await(ctx, func(status admin.Status) error {
 		if now := status.Proxy.MasterPID; now == 0 || now == master {
@@ -196,25 +196,25 @@ func (b *bed) replaced(ctx context.Context, master int) error {
 		}
 		return nil
 	})
-	return err //nolint:wrapcheck // it says what it did
+	return err //nolint:wrapcheck // the error already has context
 }
 
 func (b *bed) restart(ctx context.Context, sig syscall.Signal) error {
 	return errors.Join(b.gateway.Kill(ctx, sig), b.gateway.Run(ctx))
 }
 
-// reload adds an Ingress whose profile nginx.conf does not hold.
+// triggerReload adds an Ingress with a new combination of proxy settings (a "profile"), which requires an nginx reload.
 func (b *bed) reload(ctx context.Context) error {
 	before, err := b.gateway.Status(ctx)
 	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	n := b.routes - hosts
 	b.routes++
 	if err := b.write(fmt.Sprintf("more-%d.yaml", n), newProfile(n)); err != nil {
 		return err
 	}
-	return b.gateway.Await(ctx, func(status admin.Status) error { //nolint:wrapcheck // it says what it did
+	return b.gateway.Await(ctx, func(status admin.Status) error { //nolint:wrapcheck // the error already has context
 		if edge.Reloads(status) == edge.Reloads(before) {
 			return errors.New("nginx was not reloaded")
 		}

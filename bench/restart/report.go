@@ -11,10 +11,10 @@ import (
 	"headgate/bench/stage"
 )
 
-// damage is of all repetitions of an event: the sum of the failed requests, and the longest gap.
+// impact summarizes how all repetitions of a disruption, such as a killed nginx, affected the clients.
 type damage struct {
-	Failed int     `json:"failed"`
-	GapMs  float64 `json:"gap_ms"`
+	Failed int     `json:"failed"` // total number of failed requests
+	GapMs  float64 `json:"gap_ms"` // longest time without a successful response
 }
 
 func report(ctx context.Context, out io.Writer, p plan, all []*outcome) error {
@@ -28,7 +28,7 @@ func report(ctx context.Context, out io.Writer, p plan, all []*outcome) error {
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	var table figure.Table
 	table.Row("event", "requests", "failed", "gap ms min", "median", "max", "p99 ms", "max ms", "first failure")
@@ -50,10 +50,10 @@ func report(ctx context.Context, out io.Writer, p plan, all []*outcome) error {
 			ms(sum.Latency(0.99)), ms(sum.Latency(1)), sum.First)
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	if _, err := io.WriteString(out, "\n"); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
-	return figure.Result(out, result) //nolint:wrapcheck // the writer's own words
+	return figure.Result(out, result) //nolint:wrapcheck // a write error needs no context
 }

@@ -20,6 +20,7 @@ ports: [{name: http, port: %[1]d, protocol: TCP}]
 endpoints: [%[2]s]
 `
 
+// ingressManifest takes a name and additional annotations, which must begin with a comma.
 const ingressText = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -30,7 +31,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
 `
 
-// site is one service and its hosts.
+// initialManifests returns one Service, and an Ingress for each hostname of the benchmark.
 func site() string {
 	var endpoints []string
 	for i := range peers {
@@ -44,7 +45,8 @@ func site() string {
 	return b.String()
 }
 
-// newProfile is an Ingress with native settings that no other has: its number of proxy_buffers.
+// ingressThatForcesReload returns the n-th extra Ingress. Its value of proxy_buffers is unique, so headgate must change nginx.conf and
+// reload nginx.
 func newProfile(n int) string {
 	const firstBuffers = 5
 	return fmt.Sprintf(ingressText, fmt.Sprintf("more-%d", n), fmt.Sprintf(`, nginx.ingress.kubernetes.io/proxy-buffers-number: "%d"`, firstBuffers+n))

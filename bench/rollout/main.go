@@ -1,6 +1,6 @@
-// Command rollout is `make bench-rollout`: real rollouts of a Deployment in a real API server, one after the other,
-// under load and without preStop hooks: pods stop to listen the moment that they are told to end, before anybody could
-// know. See docs/performance.md.
+// Command rollout implements `make bench-rollout`. It counts failed requests during repeated rolling updates of a Deployment in a real
+// API server. The pods have no preStop hook, so they stop listening before the gateway can learn that they are terminating.
+// See docs/performance.md.
 package main
 
 import (
@@ -10,15 +10,16 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, testcluster string
-	rate                  float64 // requests a second
-	requests              int     // at least so many are sent; the last rollout is finished
+	headgate, testcluster string  // paths of the binaries
+	rate                  float64 // requests per second
+	requests              int     // minimum number of requests; the last rollout always runs to its end
 	replicas              int32
 }
 
 func main() {
+	// The test cluster also runs this binary as the pods of the Deployment.
 	if os.Getenv(podVariable) != "" {
 		os.Exit(pod()) //nolint:forbidigo // main exits
 	}

@@ -25,12 +25,12 @@ import (
 const (
 	address = "127.0.0.1:8000"
 	name    = "web"
-	image   = "bench.test/pod:v"
-	// rolloutTimeout is for one rollout to end.
+	image   = "bench.test/pod:v" // followed by a version number
+	// rolloutTimeout limits the duration of one rollout.
 	rolloutTimeout = 2 * time.Minute
 )
 
-// figures are what was measured.
+// measurements holds the request statistics from all rollouts, and the number of nginx reloads.
 type figures struct {
 	load.Segment
 	rollouts int
@@ -42,11 +42,12 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
 	if err != nil {
 		return figures{}, fmt.Errorf("find the program itself: %w", err)
 	}
+	// The test cluster runs this program for every pod whose image has the prefix.
 	c, err := cluster.Start(ctx, s, cluster.Config{
 		Binary: p.testcluster, Flags: []string{"--pods", "--image", image + "*=" + self},
 	})
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // it says what it did
+		return figures{}, err //nolint:wrapcheck // the error already has context
 	}
 	if err := deploy(ctx, c, p); err != nil {
 		return figures{}, err
@@ -60,16 +61,16 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
 		return nil
 	})
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // it says what it did
+		return figures{}, err //nolint:wrapcheck // the error already has context
 	}
 	return roll(ctx, c, g, p)
 }
 
-// roll sends requests while one rollout follows the other.
+// rollOutUnderLoad performs one rollout after another until enough requests have been sent. Pods respond with their image name.
 func roll(ctx context.Context, c *cluster.Cluster, g *edge.Gateway, p plan) (figures, error) {
 	before, err := g.Status(ctx)
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // it says what it did
+		return figures{}, err //nolint:wrapcheck // the error already has context
 	}
 	generator := load.Start(ctx, load.Config{
 		Address: address, Rate: p.rate, URL: func(int64) string { return "http://" + name + ".test/" },
@@ -87,10 +88,10 @@ func roll(ctx context.Context, c *cluster.Cluster, g *edge.Gateway, p plan) (fig
 	}
 	after, err := g.Status(ctx)
 	f.reloads = edge.Reloads(after) - edge.Reloads(before)
-	return f, err //nolint:wrapcheck // it says what it did
+	return f, err //nolint:wrapcheck // the error already has context
 }
 
-// deploy makes the Deployment, its Service and an Ingress, and waits for the pods.
+// deploy creates the Deployment, its Service and an Ingress, and waits for the pods.
 func deploy(ctx context.Context, c *cluster.Cluster, p plan) error {
 	labels := map[string]string{"app": name}
 	service := &corev1.Service{
@@ -120,7 +121,7 @@ func deploy(ctx context.Context, c *cluster.Cluster, p plan) error {
 // rollOut changes the image and waits for the end of the rollout.
 func rollOut(ctx context.Context, c *cluster.Cluster, p plan, version int) error {
 	deployments := c.Client.AppsV1().Deployments(cluster.Namespace)
-	// Its controller writes to it, too.
+	// The Deployment controller also updates the object, so conflicts are expected.
 	if err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		deployment, err := deployments.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
@@ -135,7 +136,7 @@ func rollOut(ctx context.Context, c *cluster.Cluster, p plan, version int) error
 	return finished(ctx, c, p)
 }
 
-// finished waits until all pods are of the newest template, ready, and the old ones gone.
+// awaitRollout waits until all replicas are updated and available, and no old replica is left.
 func finished(ctx context.Context, c *cluster.Cluster, p plan) error {
 	const every = 100 * time.Millisecond
 	end := time.Now().Add(rolloutTimeout)
@@ -152,7 +153,7 @@ func finished(ctx context.Context, c *cluster.Cluster, p plan) error {
 			return fmt.Errorf("the rollout did not end within %s: %d updated, %d available, %d in all", rolloutTimeout, s.UpdatedReplicas, s.AvailableReplicas, s.Replicas)
 		}
 		if err := stage.Wait(ctx, every); err != nil {
-			return err //nolint:wrapcheck // Ctrl-C
+			return err //nolint:wrapcheck // only fails when interrupted
 		}
 	}
 }

@@ -12,20 +12,20 @@ import (
 	"time"
 )
 
-// podVariable is what the cluster sets for the program of a pod: it is this program then.
+// podIPVariable is the environment variable that the test cluster sets when it runs this program as a pod.
 const podVariable = "POD_IP"
 
-// pod serves its image's name until SIGTERM; requests in flight are finished, as a well-behaved server does, and new
-// connections refused at once.
+// runPod serves HTTP, responding with the pod's image name, and returns the exit code. On SIGTERM, it immediately stops accepting
+// connections, but finishes the requests in flight.
 func pod() int {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM) //nolint:forbidigo // a main makes the one
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM) //nolint:forbidigo // this is the main function of a pod
 	defer stop()
 	image := os.Getenv("POD_IMAGE")
 	server := &http.Server{
 		Addr:              net.JoinHostPort(os.Getenv(podVariable), os.Getenv("POD_PORTS")),
 		ReadHeaderTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = w.Write([]byte(image)) // a client that went away needs no answer
+			_, _ = w.Write([]byte(image)) // This only fails if the client has disconnected.
 		}),
 	}
 	ended := make(chan error, 1)
@@ -38,7 +38,7 @@ func pod() int {
 		err = <-ended
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, "pod:", err) // there is nobody left to report it to
+		_, _ = fmt.Fprintln(os.Stderr, "pod:", err)
 		return 1
 	}
 	return 0

@@ -1,4 +1,4 @@
-// Package rsachain makes certificates like those of a public CA for benchmarks: RSA-2048, followed by an intermediate certificate.
+// Package rsachain creates realistic certificate chains for benchmarks: an RSA-2048 leaf and an intermediate, as a public CA issues them.
 package rsachain
 
 import (
@@ -15,8 +15,8 @@ import (
 // Chain holds the two entries of a TLS Secret, in PEM.
 type Chain struct{ Certificates, Key []byte }
 
-// Issue makes a chain for each of the names h0.test, h1.test and so on. All have the same key, because generating one takes long.
-// A proxy does not notice that: it parses and prepares each copy of the key separately.
+// Issue creates a chain for each of the hostnames h0.test, h1.test and so on. All certificates share one key, because generating RSA
+// keys is slow. That does not affect the results, because a proxy parses and prepares each copy of the key separately.
 func Issue(hosts int) ([]Chain, error) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// churn changes so many upstreams a second, for so long.
+	// These are the rate and the duration of the endpoint changes in churn.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
-	// endpointChangesFactor is how many more endpoints than Ingresses are changed. One garbage collection costs as much as a hundred
-	// of these changes, so a fair average must span several collections.
+	// endpointChangesFactor is the number of measured endpoint changes per measured Ingress change. One garbage collection costs as much
+	// as a hundred endpoint changes, so a fair average must span several collections.
 	endpointChangesFactor = 30
 )
 
-// changeIngresses measures what one changed Ingress costs the daemon.
+// measureIngressChanges measures the daemon's CPU time per changed Ingress.
 func changeIngresses(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) (err error) {
 	f.delta, err = cpuOfChange(ctx, g, f, p.changes, 100*time.Millisecond, func(i int) error { return change(ctx, site, i) })
 	return err
 }
 
-// changeEndpoints measures what it costs that one endpoint of a Service is replaced.
+// measureEndpointChanges measures the daemon's CPU time per replaced endpoint.
 func changeEndpoints(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) (err error) {
 	f.endpoint, err = cpuOfChange(ctx, g, f, endpointChangesFactor*p.changes, 30*time.Millisecond, func(i int) error {
 		backend := i % site.services()
@@ -42,31 +42,31 @@ func changeEndpoints(ctx context.Context, g *edge.Gateway, site *bed, p plan, f 
 	return err
 }
 
-// cpuOfChange makes changes one at a time, and gives the daemon's CPU time for each. The pause is longer than the daemon waits for further
-// changes. On a busy machine two of them may still meet in one pass, so passes are counted and not changes.
+// cpuPerChange makes changes one at a time, and returns the daemon's average CPU time per change. pause must exceed the daemon's
+// batching window. On a busy machine, two changes may still be batched, so the time is divided by the number of pushes to nginx.
 func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, pause time.Duration, change func(int) error) (time.Duration, error) {
-	resume := g.Scraper.Pause() // a scrape would count as the cost of the changes
+	resume := g.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
 	defer resume()
 	status, err := g.Status(ctx)
 	if err != nil {
-		return 0, err //nolint:wrapcheck // it says what it did
+		return 0, err //nolint:wrapcheck // the error already has context
 	}
 	before, err := stage.ProcessCPU(g.PID())
 	if err != nil {
-		return 0, err //nolint:wrapcheck // it says what it did
+		return 0, err //nolint:wrapcheck // the error already has context
 	}
 	for i := range changes {
 		if err := change(i); err != nil {
 			return 0, err
 		}
 		if err := stage.Wait(ctx, pause); err != nil {
-			return 0, err //nolint:wrapcheck // Ctrl-C
+			return 0, err //nolint:wrapcheck // only fails when interrupted
 		}
 	}
-	// The CPU time is read before each request for the status, which costs as much as dozens of changes.
+	// Read the CPU time before requesting the status, because that request costs as much as dozens of changes.
 	after, err := stage.ProcessCPU(g.PID())
 	if err != nil {
-		return 0, err //nolint:wrapcheck // it says what it did
+		return 0, err //nolint:wrapcheck // the error already has context
 	}
 	var passes uint64
 	if err := g.Await(ctx, func(now admin.Status) error {
@@ -80,12 +80,12 @@ func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, 
 		}
 		return pending
 	}); err != nil {
-		return 0, err //nolint:wrapcheck // it says what it did
+		return 0, err //nolint:wrapcheck // the error already has context
 	}
-	return (after - before) / time.Duration(passes), err //nolint:gosec,wrapcheck // as many as changes at most; it says what it did
+	return (after - before) / time.Duration(passes), err //nolint:gosec,wrapcheck // the count is small; the error has context
 }
 
-// change renames the last path of an Ingress.
+// changeIngressPath gives the last path of the i-th Ingress a new, unique value.
 func change(ctx context.Context, site *bed, i int) error {
 	ingresses := site.Client.NetworkingV1().Ingresses(cluster.Namespace)
 	ingress, err := ingresses.Get(ctx, host(i), metav1.GetOptions{})
@@ -103,9 +103,9 @@ func change(ctx context.Context, site *bed, i int) error {
 	return nil
 }
 
-// churn changes the endpoints of one Service after the other.
+// churn changes the endpoints of the Services round-robin, at a fixed rate.
 func (s *bed) churn(ctx context.Context) error {
-	const writers = 4 // one alone does not reach the pace
+	const writers = 4 // A single writer cannot keep up with the rate.
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)
 	tick := time.NewTicker(time.Second / changesPerSecond)
@@ -115,20 +115,20 @@ func (s *bed) churn(ctx context.Context) error {
 		backend, turn := s.turn%s.services(), s.turn
 		g.Go(func() error { return s.Point(ctx, service(backend), peers(backend, turn)...) })
 	}
-	return g.Wait() //nolint:wrapcheck // it says what it did
+	return g.Wait() //nolint:wrapcheck // the error already has context
 }
 
-// comeAndGo creates an Ingress, and deletes it once it is served. After a delete, workers look through all that they hold.
+// addAndDeleteIngress creates an Ingress, and deletes it once it is served. A deletion makes the nginx workers scan all of their state.
 func comeAndGo(ctx context.Context, g *edge.Gateway, site *bed, f *figures) error {
 	const name = "passing"
 	if err := site.Create(ctx, cluster.Ingress(name, service(0), "/")); err != nil {
-		return err //nolint:wrapcheck // it says what it made
+		return err //nolint:wrapcheck // the error already has context
 	}
 	if err := g.Await(ctx, holds(f.routes+1)); err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	if err := site.Remove(ctx, name); err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
-	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // it says what it did
+	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // the error already has context
 }

@@ -1,7 +1,11 @@
-// Command scale is `make bench-scale`: what a large site costs. It measures the memory of daemon and proxy; the time of a full build, of the
-// first load and of a cold start without an API server; the CPU time of one change; and how long a worker is kept from its event loop.
-// The usual site grows from 1,000 to 50,000 routes. The tenfold one has 100,000 routes and 20,000 certificates, and is compared with a
-// tenth of itself. See docs/performance.md.
+// Command scale implements `make bench-scale`, which measures headgate with very many routes:
+//   - the memory of the daemon and of nginx,
+//   - the time for the first load, for a full rebuild, and for a cold start without an API server,
+//   - the CPU time of one change,
+//   - for how long an nginx worker's event loop is blocked.
+//
+// The part "usual" grows from 1,000 to 50,000 routes. The part "tenfold" compares 100,000 routes and 20,000 certificates with a tenth
+// of that size. See docs/performance.md.
 package main
 
 import (
@@ -18,17 +22,17 @@ const (
 	tenfoldPart = "tenfold"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, testcluster string
-	changes               int
+	headgate, testcluster string // paths of the binaries
+	changes               int    // number of Ingress changes to measure at each size
 	memoryOnly            bool
 	part                  string // "" for both
-	only                  int    // Ingresses of the one size that is measured; 0 for all
+	only                  int    // if not 0, measure only with this number of Ingresses
 }
 
-// sizes gives the numbers of Ingresses, rising; each has five paths. To fill the API server takes most of the time, so a quick run
-// does not reach the sizes that have budgets.
+// sizes returns the numbers of Ingresses for each part, in ascending order. Each Ingress has five routes.
+// Filling the API server takes most of the time, so a quick run stays below the sizes for which targets are defined.
 func (p plan) sizes() (usual, tenfold []int) {
 	switch {
 	case p.only > 0 && p.part == tenfoldPart:

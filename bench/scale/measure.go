@@ -21,44 +21,45 @@ import (
 const (
 	httpAddress  = "127.0.0.1:8000"
 	httpsAddress = "127.0.0.1:8443"
-	// settle is for the daemon to have read what was written to the API server.
+	// readyTimeout limits the wait for the daemon to catch up with the API server.
 	settle = 2 * time.Minute
-	// clients ask at a time when every host is touched.
+	// warmUpClients is the number of concurrent clients in warmUpHosts.
 	clients = 16
 )
 
-// figures are those of one size.
+// measurements holds the results for one cluster size.
 type figures struct {
 	ingresses, routes, endpoints, certificates int
 
-	firstLoad time.Duration // from the start of the daemon, with an empty state, until everything is served
-	build     time.Duration // the longest of a restarted daemon: that of everything
-	push      time.Duration // of everything, in the first load
-	delta     time.Duration // CPU time of the daemon a changed Ingress
-	endpoint  time.Duration // the same for a changed endpoint
-	cold      time.Duration // from the start of daemon and proxy, API server stopped, until the first answer
+	firstLoad time.Duration // from the daemon's first start until all routes are served
+	build     time.Duration // for a restarted daemon to build the whole configuration
+	push      time.Duration // to send the whole configuration to nginx
+	delta     time.Duration // the daemon's CPU time per changed Ingress
+	endpoint  time.Duration // the daemon's CPU time per changed endpoint
+	cold      time.Duration // from a start without an API server until the first response
 
-	daemon          int64        // bytes that are resident
-	worker          stage.Memory // with every host and certificate touched
+	daemon          int64        // resident bytes
+	worker          stage.Memory // after every hostname and certificate has been used
 	daemonAnonymous int64        // resident bytes without the mapped binary
-	workerOfFew     stage.Memory // of a worker that serves only fewHosts
+	workerOfFew     stage.Memory // of a worker that only got requests for fewHosts hostnames
 
-	// The stalls of the worker: in the first load, while endpoints change, and in the steps of underLoad.
+	// These record for how long the nginx worker was blocked: during the first load, during endpoint changes, and during the three phases
+	// of measureStallsUnderLoad.
 	loading, churning, changing, scraping, pushing edge.Stalls
 }
 
-// step measures some figures of a running gateway.
+// step prepares or takes some of the measurements on a running gateway.
 type step func(context.Context, *edge.Gateway, *bed, plan, *figures) error
 
-// sites are the figures of the two parts, each by rising size.
+// allResults holds the measurements of the benchmark's two parts, each in order of increasing size.
 type sites struct{ usual, tenfold []figures }
 
 func measure(ctx context.Context, s *stage.Stage, p plan) (all sites, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
-		return all, err //nolint:wrapcheck // it says what it did
+		return all, err //nolint:wrapcheck // the error already has context
 	}
 	usual, tenfold := p.sizes()
 	steps := []step{touchAll, changeIngresses, changeEndpoints, watchChurn, memory, memoryWithFewHosts, rebuild, coldStart}
@@ -74,14 +75,14 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (all sites, err error)
 	return all, err
 }
 
-// measureSite lets a cluster of its own grow through the sizes.
+// measureSite starts a new API server, grows it to each number of Ingresses in sizes, and runs the steps at each size.
 func measureSite(ctx context.Context, s *stage.Stage, p plan, form shape, sizes []int, steps ...step) ([]figures, error) {
 	if len(sizes) == 0 {
 		return nil, nil
 	}
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: p.testcluster})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	site := &bed{Cluster: c, shape: form}
 	var all []figures
@@ -95,10 +96,10 @@ func measureSite(ctx context.Context, s *stage.Stage, p plan, form shape, sizes 
 		}
 		all = append(all, f)
 	}
-	return all, c.End(ctx) //nolint:wrapcheck // it says what it did
+	return all, c.End(ctx) //nolint:wrapcheck // the error already has context
 }
 
-// measureSize starts a gateway of its own for one size.
+// measureSize starts a new gateway, and runs the steps at the cluster's current size.
 func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, steps []step) (figures, error) {
 	f := figures{ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.services() * endpointsPerService}
 	g, err := edge.New(s, edge.Config{
@@ -106,23 +107,23 @@ func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, steps [
 		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, Within: settle,
 	})
 	if err != nil {
-		return f, err //nolint:wrapcheck // it says what it did
+		return f, err //nolint:wrapcheck // the error already has context
 	}
 	for _, step := range append([]step{firstLoad}, steps...) {
 		if err := step(ctx, g, site, p, &f); err != nil {
 			return f, err
 		}
 	}
-	return f, g.End(ctx) //nolint:wrapcheck // it says what it did
+	return f, g.End(ctx) //nolint:wrapcheck // the error already has context
 }
 
-// firstLoad starts the gateway with an empty state.
+// measureFirstLoad starts the gateway without any stored state.
 func firstLoad(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
 	err := f.loading.Watch(ctx, g, func() error {
 		start := time.Now()
 		defer func() { f.firstLoad = time.Since(start) }()
 		if err := g.Run(ctx); err != nil {
-			return err //nolint:wrapcheck // it says what it did
+			return err //nolint:wrapcheck // the error already has context
 		}
 		return g.Await(ctx, holds(f.routes))
 	})
@@ -132,6 +133,7 @@ func firstLoad(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures)
 	return err
 }
 
+// servesRoutes returns a status check that passes when that many routes are served from live cluster data, without problems.
 func holds(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
 		if s.Counts.Routes != routes || len(s.Problems) > 0 || s.Revision.Applied != s.Revision.Desired || s.LastKnownGood {
@@ -141,13 +143,13 @@ func holds(routes int) func(admin.Status) error {
 	}
 }
 
-// touchAll asks for every host and, by SNI, every certificate: the worker has decoded and parsed all then.
+// warmUpAllHosts uses every hostname and certificate once, so that the nginx worker has decoded and parsed them all.
 func touchAll(ctx context.Context, _ *edge.Gateway, site *bed, _ plan, f *figures) error {
 	f.certificates = (site.ingresses + site.perCertificate - 1) / site.perCertificate
 	return touchFirst(ctx, site, site.ingresses)
 }
 
-// touchFirst does that for the first hosts of the site.
+// warmUpHosts sends a request to each of the first hostCount hostnames, and makes a TLS handshake if the hostname has a certificate.
 func touchFirst(ctx context.Context, site *bed, hosts int) error {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		MaxIdleConnsPerHost: clients,
@@ -164,7 +166,7 @@ func touchFirst(ctx context.Context, site *bed, hosts int) error {
 			g.Go(func() error { return handshake(ctx, host(i)+".test") })
 		}
 	}
-	return g.Wait() //nolint:wrapcheck // the two say what they did
+	return g.Wait() //nolint:wrapcheck // the error already has context
 }
 
 func touch(ctx context.Context, client *http.Client, name string) error {
@@ -197,7 +199,7 @@ func handshake(ctx context.Context, name string) error {
 	return nil
 }
 
-// rebuild restarts the daemon: its first build is of everything.
+// measureFullBuild restarts the daemon, because its first build covers all objects.
 func rebuild(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
 	if err := restart(ctx, g, f); err != nil {
 		return err
@@ -211,16 +213,16 @@ func restart(ctx context.Context, g *edge.Gateway, f *figures) error {
 	if err := errors.Join(g.Kill(ctx, syscall.SIGTERM), g.Run(ctx)); err != nil {
 		return err
 	}
-	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // it says what it did
+	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // the error already has context
 }
 
-// coldStart is a host that boots while the API server does not answer.
+// measureColdStart simulates a host that boots while the API server does not respond.
 func coldStart(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) error {
 	if err := g.KillAll(ctx); err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	if err := site.Stop(); err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	start := time.Now()
 	if err := g.Run(ctx); err != nil {
@@ -231,7 +233,7 @@ func coldStart(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figur
 	return errors.Join(err, site.Continue())
 }
 
-// serves waits for the first answer.
+// awaitFirstResponse polls a hostname until it responds with 200.
 func serves(ctx context.Context, name string) error {
 	const timeout, every = 30 * time.Second, 5 * time.Millisecond
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{
@@ -247,7 +249,7 @@ func serves(ctx context.Context, name string) error {
 			return err
 		}
 		if err := stage.Wait(ctx, every); err != nil {
-			return err //nolint:wrapcheck // Ctrl-C
+			return err //nolint:wrapcheck // only fails when interrupted
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 const (
 	fewHosts = 500
-	// sweepTime includes one whole sweep, in which a worker looks for the metrics of deleted routes. A sweep starts once a minute.
+	// Once a minute, an nginx worker sweeps its metrics to remove those of deleted routes. sweepTime is long enough to include one sweep.
 	sweepTime = 65 * time.Second
 )
 
@@ -23,7 +23,7 @@ func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *bed, _ plan, _ *figures
 	return stage.Wait(ctx, sweepTime)
 }
 
-// memory reads the memory of daemon and worker right after three scrapes.
+// measureMemory reads the memory of the daemon and of the nginx worker, right after three Prometheus scrapes.
 func memory(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
 	if f.worker, err = workerAfterScrapes(ctx, g, site); err != nil {
 		return err
@@ -37,7 +37,8 @@ func memory(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures)
 	return err
 }
 
-// memoryWithFewHosts replaces the worker with one that serves only fewHosts, but reports and sweeps the metrics of all hosts.
+// measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames.
+// That worker still has to report and sweep the metrics of all hostnames.
 func memoryWithFewHosts(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
 	if site.ingresses <= fewHosts {
 		f.workerOfFew = f.worker
@@ -50,6 +51,7 @@ func memoryWithFewHosts(ctx context.Context, g *edge.Gateway, site *bed, _ plan,
 	return err
 }
 
+// replaceWorker stops the nginx worker, and waits until the master has started a new worker.
 func replaceWorker(ctx context.Context, g *edge.Gateway) error {
 	old, err := onlyWorker(ctx, g)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"headgate/bench/edge"
 )
 
-// longest gives an upper bound of the longest observation of one of the daemon's histograms: their sum, which one
-// observation makes up nearly alone after a start.
+// histogramSum returns the sum of all durations in one of the daemon's Prometheus histograms. Callers use it as an upper bound for the
+// initial build or push, which makes up almost the whole sum right after the daemon has started.
 func longest(ctx context.Context, g *edge.Gateway, name string) (time.Duration, error) {
 	text, err := g.Scraper.Scrape(ctx)
 	if err != nil {

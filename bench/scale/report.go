@@ -13,18 +13,18 @@ import (
 	"headgate/bench/stage"
 )
 
-// row is one figure at all sizes. The last line has that of the largest size under its key.
+// row is one metric in the report's table, which has a column for each cluster size.
 type row struct {
-	name, key string
+	name, key string // title in the table; JSON key for the value at the largest size
 	of        func(figures) float64
-	budget    float64 // at the largest size; 0 means none
+	budget    float64 // highest acceptable value at the largest size; 0 means no target
 }
 
 func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
-// costs are what grows with a site. The budgets are those of the usual one.
+// costRows returns the metrics that grow with the number of routes, with the budgets for the part "usual" (50,000 routes).
 func costs() []row {
 	return []row{
 		{"daemon, MiB", "daemon_rss_mib", func(f figures) float64 { return mib(f.daemon) }, 0},
@@ -41,6 +41,7 @@ func costs() []row {
 	}
 }
 
+// stallRow returns a row for the longest time that an nginx worker's event loop was blocked.
 func stallRow(name, key string, of func(figures) float64) row {
 	return row{name + ", CPU ms", key, func(f figures) float64 { return figure.Round(of(f), 1) }, 0}
 }
@@ -52,6 +53,7 @@ func usualRows() []row {
 	)
 }
 
+// tenfoldRows returns the rows for the part "tenfold", which compares two sizes. Each cost may grow at most in proportion to the routes.
 func tenfoldRows(all []figures) []row {
 	rows := costs()
 	for i := range rows {
@@ -110,7 +112,7 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 	)
 }
 
-// growth is how many times the figure of the smallest size that of the largest is.
+// growth returns a metric's value at the largest size divided by its value at the smallest size.
 func growth(r row, sizes []figures) float64 {
 	return figure.Round(r.of(sizes[len(sizes)-1])/r.of(sizes[0]), 1)
 }
@@ -141,5 +143,5 @@ func writeTable(out io.Writer, site string, rows []row, sizes []figures) error {
 		}
 	}
 	table.Row()
-	return table.Write(out) //nolint:wrapcheck // the writer's own words
+	return table.Write(out) //nolint:wrapcheck // a write error needs no context
 }

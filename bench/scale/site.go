@@ -20,15 +20,15 @@ import (
 
 const endpointsPerService = 10
 
-// shape says how many Ingresses share a Service, and of how many one has a certificate.
+// shape gives the number of Ingresses per Service and per TLS certificate.
 type shape struct{ perService, perCertificate int }
 
-// bed is the cluster and how much of it is filled.
+// growingCluster is an API server to which the benchmark adds more and more Ingresses.
 type bed struct {
 	*cluster.Cluster
 	shape
-	ingresses int
-	turn      int // of the last change of endpoints
+	ingresses int // current number of Ingresses
+	turn      int // incremented to change endpoints; see endpointsOf
 }
 
 func host(i int) string { return fmt.Sprintf("h%d", i) }
@@ -39,20 +39,21 @@ func (s *bed) hasCertificate(i int) bool { return i%s.perCertificate == 0 }
 
 func (s *bed) services() int { return s.ingresses / s.perService }
 
-// grow fills the cluster up to so many Ingresses.
+// growTo adds Ingresses until the cluster has the given number.
 func (s *bed) grow(ctx context.Context, ingresses int) error {
 	from := s.ingresses
 	s.ingresses = ingresses
-	return cluster.Each(ctx, ingresses-from, func(ctx context.Context, i int) error { //nolint:wrapcheck // add did
+	return cluster.Each(ctx, ingresses-from, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
 		return s.add(ctx, from+i)
 	})
 }
 
+// addIngress creates the i-th Ingress, and its Service and TLS Secret where the shape calls for them.
 func (s *bed) add(ctx context.Context, i int) error {
 	backend := i / s.perService
 	if i%s.perService == 0 {
 		if err := s.Service(ctx, service(backend), peers(backend, 0)...); err != nil {
-			return err //nolint:wrapcheck // it says what it made
+			return err //nolint:wrapcheck // the error already has context
 		}
 	}
 	ingress := cluster.Ingress(host(i), service(backend), cluster.FivePaths()...)
@@ -66,12 +67,12 @@ func (s *bed) add(ctx context.Context, i int) error {
 		}
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{host(i) + ".test"}, SecretName: secret.Name}}
 	}
-	// Without it the hosts with a certificate would answer http by a redirect, and their peers stay untouched.
+	// Without this annotation, hosts with a certificate would redirect HTTP requests, which would then never reach a backend.
 	ingress.Annotations = map[string]string{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
-	return s.Create(ctx, ingress) //nolint:wrapcheck // it says what it made
+	return s.Create(ctx, ingress) //nolint:wrapcheck // the error already has context
 }
 
-// peers are the endpoints of a service; another turn has others.
+// endpointsOf returns the endpoints of a Service. Each generation shifts the addresses by one, which replaces one endpoint.
 func peers(backend, turn int) []string {
 	const all = 50000
 	var list []string

@@ -11,16 +11,16 @@ import (
 	"headgate/bench/stage"
 )
 
-// requestsPerSecond is the load of underLoad. It goes to one host after the other.
+// requestsPerSecond is the request rate of measureStallsUnderLoad. The requests go to all hostnames round-robin.
 const requestsPerSecond = 1000
 
-// watchChurn watches a worker without requests while endpoints change.
+// measureStallsDuringChurn measures for how long endpoint changes block the event loop of an idle nginx worker.
 func watchChurn(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) error {
 	return f.churning.Watch(ctx, g, func() error { return site.churn(ctx) })
 }
 
-// underLoad watches a worker that serves requests: while objects change, while metrics are scraped, and while a restarted daemon pushes
-// every host again. No request may fail.
+// measureStallsUnderLoad measures for how long a busy nginx worker is blocked in three phases: while objects change, while metrics are
+// scraped, and while the daemon sends the whole configuration again. It returns an error if any request fails.
 func underLoad(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) error {
 	requests := load.Start(ctx, load.Config{
 		Address: httpAddress, Rate: requestsPerSecond, Workers: 4,
@@ -35,6 +35,7 @@ func underLoad(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figur
 			return err
 		}),
 		f.pushing.Watch(ctx, g, func() error {
+			// A new default timeout affects every host, so the restarted daemon has to push all of them.
 			return errors.Join(g.Configure("upstreams: {readTimeout: 61s}"), restart(ctx, g, f), stage.Wait(ctx, 2*time.Second))
 		}),
 	)

@@ -20,20 +20,20 @@ import (
 const (
 	waitTimeout   = 10 * time.Second
 	largestAnswer = 128 << 10
-	webSockets    = 3 // to each port
-	// messages is how many a WebSocket carries, one a second, before the next one takes its place.
+	webSockets    = 3
+	// Each WebSocket sends messagesPerWebSocket messages, one per second, and is then replaced by a new connection.
 	messages = 20
 )
 
-// tally is what one kind of client has seen. It is safe for concurrent use.
+// clientStats counts the requests and failures of one kind of client. It is safe for concurrent use.
 type tally struct {
 	name string
 
-	mu               sync.Mutex // guards the rest
+	mu               sync.Mutex // guards the counters
 	requests, failed int
 }
 
-// count logs a failure at once, so that it can be matched with the logs of the hosts.
+// record counts a request. It logs a failure immediately with a timestamp, so that it can be found in the gateways' logs.
 func (y *tally) count(t testing.TB, err error) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -44,6 +44,7 @@ func (y *tally) count(t testing.TB, err error) {
 	}
 }
 
+// clients is the mixed traffic of the soak test: HTTP, HTTPS, HTTP/2, forwarded TCP and WebSockets.
 type clients struct {
 	tallies    []*tally
 	generators []*load.Generator
@@ -57,7 +58,7 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 	t.Cleanup(func() { c.stop() })
 	for _, kind := range []struct {
 		name string
-		rate float64
+		rate float64 // requests per second
 		port uint16
 		url  func(int64) string
 	}{
@@ -76,7 +77,7 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 				return browser{transport}
 			},
 		}
-		// A load balancer is served only once one of the hosts has written its status.
+		// Wait for the port to work. A LoadBalancer Service is only served once a gateway has written its status.
 		product.Eventually(t, func() error {
 			client := config.Client()
 			defer client.CloseIdleConnections()
@@ -88,7 +89,8 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 	return c
 }
 
-// startWebSockets also sends them through the TCP services: unlike a request, a message is never repeated, so each cut connection counts.
+// startWebSockets opens WebSockets through all ports, including the forwarded TCP ports. An HTTP client may hide a broken connection
+// by retrying, but a WebSocket reveals each one.
 func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
 	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
 		y := c.newTally(fmt.Sprint("WebSockets to port ", port))
@@ -107,7 +109,7 @@ func (c *clients) newTally(name string) *tally {
 	return c.tallies[len(c.tallies)-1]
 }
 
-// stop waits for the requests in flight.
+// stop stops all clients, waits for the requests in flight, and returns the statistics.
 func (c *clients) stop() []*tally {
 	c.cancel()
 	for _, g := range c.generators {
@@ -117,7 +119,8 @@ func (c *clients) stop() []*tally {
 	return c.tallies
 }
 
-// judge accepts only whole answers of pods: they all have a Content-Length.
+// validateResponse accepts only a complete response from a pod, whose body consists of "x". Pods always send a Content-Length, so a
+// truncated body shows up as an error.
 func judge(a load.Answer) error {
 	if a.Err == nil && (a.Status != http.StatusOK || !strings.HasPrefix(a.Body, "xxx")) {
 		return fmt.Errorf("%s", a)
@@ -132,12 +135,14 @@ func draw[N int | time.Duration](below N) N { return rand.N(below) }
 
 func oneOf[T any](list ...T) T { return list[draw(len(list))] }
 
+// tcpServiceURL is the URL for the forwarded TCP ports, where the hostname does not matter.
 func anyPod(int64) string { return "http://pod/?size=1024" }
 
-// urls draws hosts, paths and sizes. No path is requested twice.
+// randomURLs returns a generator of URLs with a random host, a unique path and a random response size.
 func (s *site) urls(scheme string) func(int64) string {
 	return func(int64) string {
 		name, path := oneOf(s.names...), oneOf("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
+		// One request in ten goes to a short-lived "preview" application, halfway through its lifetime.
 		if draw(10) == 0 {
 			name, path = preview(s.newest.Load()-previews/2), "/api/"
 		}
@@ -146,7 +151,7 @@ func (s *site) urls(scheme string) func(int64) string {
 	}
 }
 
-// browser adds the headers that the features ask for, and a body to one request in twenty.
+// browser is a transport that adds credentials, an Origin and a cookie to each request, and turns one request in twenty into a POST.
 type browser struct{ *http.Transport }
 
 func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -159,7 +164,7 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Method, r.ContentLength = http.MethodPost, int64(len(body))
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
 		r.Body, _ = r.GetBody()           // it cannot fail
-		r.Header["Idempotency-Key"] = nil // the client may repeat it like a GET if its kept connection was closed
+		r.Header["Idempotency-Key"] = nil // This lets net/http retry the POST on a closed keep-alive connection.
 	}
 	res, err := b.Transport.RoundTrip(r)
 	if err == nil && b.ForceAttemptHTTP2 && res.ProtoMajor != 2 {
@@ -169,7 +174,7 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// chat opens a WebSocket, and reports the result of each message.
+// runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
 func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
 	name := fmt.Sprintf("h%d.test", draw(plainHosts))
 	dialing, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
@@ -186,7 +191,7 @@ func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*waitTimeout)) // the next write fails, too
+	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*waitTimeout)) // An error would also fail the next write.
 	err = load.Upgrade(conn, name)
 	report(err)
 	for i := 0; err == nil && i < messages && stage.Wait(ctx, time.Second) == nil; i++ {

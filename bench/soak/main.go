@@ -1,6 +1,6 @@
-// Command soak is `make bench-soak`: a pair of hosts serves mixed load for 30 minutes, while endpoints, routes and certificates change,
-// nginx is reloaded and the VIP moves. It counts failed requests, and measures how much the memory of each process grows.
-// See docs/further-measurements.md.
+// Command soak implements `make bench-soak`. Two gateway hosts serve mixed traffic for 30 minutes. Meanwhile, endpoints, routes and
+// certificates change, nginx reloads, and the virtual IP (VIP) moves between the hosts. The benchmark counts failed requests, and
+// measures the memory growth of each process. See docs/further-measurements.md.
 package main
 
 import (
@@ -13,16 +13,16 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, testcluster string
+	headgate, testcluster string // paths of the binaries
 	lasts                 time.Duration
 	load                  float64 // multiplies the rates of all clients
-	moves, reloads        int     // in a span
+	moves, reloads        int     // VIP moves and nginx reloads per window
 }
 
-// span is what memory is averaged over, at the beginning and at the end of the last two thirds. Moves and reloads repeat with it, so both
-// averages see the same events.
+// window is a sixth of the run. Memory growth compares the average of the third window with that of the last window; the first two are
+// a warm-up. Every window has the same number of moves and reloads, so the averages are comparable.
 func (p plan) span() time.Duration { return p.lasts / 6 }
 
 func main() {
@@ -42,6 +42,6 @@ func main() {
 
 func measure(ctx context.Context, s *stage.Stage, p plan) (*figures, error) {
 	f := &figures{events: map[string]int{}}
-	err := stage.Within(ctx, func(t testing.TB) { soak(t, s, p, f) }) //nolint:contextcheck // that of t
+	err := stage.Within(ctx, func(t testing.TB) { soak(t, s, p, f) }) //nolint:contextcheck // the helpers use t.Context()
 	return f, err
 }

@@ -9,11 +9,11 @@ import (
 	"headgate/internal/process"
 )
 
-// growth compares the resident memory of a process in two spans of time. Single readings would compare moments of its garbage collector.
+// growth compares a process's mean resident memory in two time windows. Single readings would depend on when its garbage collector ran.
 type growth struct {
 	process       string
 	before, after float64 // mean bytes
-	// pids counts the processes that had this role from the first span to the last. A reload replaces a worker.
+	// pids is the number of processes that had this role during the measurement. It exceeds 1 for nginx workers, which a reload replaces.
 	pids int
 }
 
@@ -25,7 +25,7 @@ type sample struct {
 	bytes int64
 }
 
-// samples are readings of resident memory, by host and role.
+// samples holds readings of resident memory, keyed by host and role, as in "a: daemon".
 type samples struct {
 	began time.Time
 	of    map[string][]sample
@@ -36,7 +36,7 @@ func newSamples() *samples { return &samples{began: time.Now(), of: map[string][
 func (s *samples) take(t testing.TB, hosts []*host) {
 	for _, h := range hosts {
 		for role, pid := range h.processes(t) {
-			if bytes := resident(pid); bytes > 0 { // a worker may just have ended
+			if bytes := resident(pid); bytes > 0 { // A worker may have exited just now.
 				name := h.Name + ": " + role
 				s.of[name] = append(s.of[name], sample{time.Since(s.began), pid, bytes})
 			}
@@ -44,14 +44,14 @@ func (s *samples) take(t testing.TB, hosts []*host) {
 	}
 }
 
-// resident is the anonymous and shared memory of a process, or 0 if it has ended. Pages of files are left out: the kernel may drop them
-// at any time, which would hide a leak.
+// residentBytes returns the anonymous and shared memory of a process, or 0 if it has exited. It excludes file-backed pages, because
+// the kernel may drop them at any time, which could hide a leak.
 func resident(pid int) (bytes int64) {
 	status, _ := process.ByPID(pid).Status()
 	return int64(status.RssAnon + status.RssShmem)
 }
 
-// growth compares the first span after from with the last one before to.
+// growth compares the first and the last window of the period between from and to, for each process.
 func (s *samples) growth(from, to, span time.Duration) []growth {
 	var all []growth
 	for _, name := range slices.Sorted(maps.Keys(s.of)) {

@@ -29,21 +29,21 @@ import (
 
 const (
 	workers = 2
-	// podMachine is the last part of the address of the machine that has all pods.
+	// podMachine is the last octet of the IP address of the machine that runs all pods.
 	podMachine = 50
 	podNetwork = "10.244.0.0/16"
 )
 
-// pair is two edge hosts that share a VIP, with a client and the pods on their Ethernet.
+// pair is two gateway hosts that share a virtual IP (VIP). A client and the pods are on the same virtual network.
 type pair struct {
 	client *netns.Namespace
 	hosts  []*host
 }
 
-// host runs all four processes of the package, with its defaults. Only the daemon starts the proxy and the stream process in systemd's place.
+// host runs headgate's four processes with default settings. There is no systemd, so the daemon starts nginx and the stream process.
 type host struct {
 	*viplab.Host
-	binary, settings string
+	binary, settings string // path of headgate; initial content of headgate.yaml
 	vip              *labhost.Process
 }
 
@@ -64,7 +64,7 @@ func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 
 func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
 	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), viplab.Address4(podMachine))
-	// The kubeconfig names a loopback address, which is relayed from the host's namespace.
+	// The kubeconfig has a loopback address, so relay that address from the host's network namespace to the API server.
 	(&apiserver.Cluster{URL: api.URL}).Relay(t, listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://")))
 	h.settings = fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
@@ -87,7 +87,7 @@ func (h *host) command(t testing.TB, arguments ...string) *exec.Cmd {
 	return exec.CommandContext(context.WithoutCancel(t.Context()), h.binary, append(arguments, "--config", h.file())...)
 }
 
-// run runs a command of headgate on the host.
+// runHeadgate runs a headgate subcommand on the host.
 func (h *host) run(t testing.TB, arguments ...string) {
 	product.Must(t, h.Namespace.Do(func() error { return output(h.command(t, arguments...)) }))
 }
@@ -99,10 +99,10 @@ func output(cmd *exec.Cmd) error {
 	return nil
 }
 
-// awaitReady waits until everything is served, and gives the proxy the priority that its unit does.
+// awaitReady waits until everything is served, and gives nginx the CPU priority that it has under systemd.
 func (h *host) awaitReady(t testing.TB) {
 	h.run(t, "status", "--wait")
-	// The stream process starts only once one of the hosts has given the load balancers their address.
+	// The stream process only starts after a host has assigned an address to the LoadBalancer Services.
 	product.Until(t, "the stream process runs", func() bool {
 		p := h.status(t).StreamProcess
 		return p != nil && p.PID != 0
@@ -125,7 +125,7 @@ func (h *host) status(t testing.TB) admin.Status {
 
 func (h *host) reloads(t testing.TB) int { return int(edge.Reloads(h.status(t))) }
 
-// processes returns the process IDs by role. Workers that only finish their connections are left out.
+// processes returns the process IDs by role. It omits old nginx workers that are shutting down.
 func (h *host) processes(t testing.TB) map[string]int {
 	s := h.status(t)
 	if s.StreamProcess == nil || !h.vip.Running() || s.Proxy.Restarts > 0 {
@@ -133,7 +133,7 @@ func (h *host) processes(t testing.TB) map[string]int {
 	}
 	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
 	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
-		title, _ := process.ByPID(pid).CommandLine() // a process that has ended has none
+		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
 		return title != "nginx: worker process"
 	})
 	for i, pid := range serving[max(0, len(serving)-workers):] {
@@ -142,7 +142,7 @@ func (h *host) processes(t testing.TB) map[string]int {
 	return all
 }
 
-// reconfigure changes a setting that needs a reload of nginx.
+// reconfigure changes a setting that requires an nginx reload. n must differ in each call.
 func (h *host) reconfigure(t testing.TB, n int) {
 	product.Replace(t, h.file(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+n))
 	h.run(t, "reload")
@@ -171,7 +171,7 @@ func (p *pair) scrape(t testing.TB, _ int) {
 	}
 }
 
-// awaitCertificate waits until the VIP shows a certificate for its first name.
+// awaitCertificate waits until the gateway presents the certificate for its first DNS name.
 func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 	product.Eventually(t, func() error {
 		conn, err := p.dialTLS(t.Context(), c.Leaf.DNSNames[0])
@@ -191,7 +191,7 @@ func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true}) //nolint:gosec // the names are made up
+	conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true}) //nolint:gosec // the certificates are self-signed
 	return conn, conn.HandshakeContext(ctx)
 }
 

@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// servePods answers at every address of the pod network, with as many bytes as the query's "size" asks for.
+// servePods runs one HTTP server that acts as all pods, by accepting connections to every address of the pod network.
+// The query parameter "size" gives the number of bytes in the response.
 func servePods(t testing.TB, n *netns.Namespace) {
 	product.Must(t, n.Do(func() error {
 		return output(exec.CommandContext(t.Context(), "ip", "route", "add", "local", podNetwork, "dev", "lo"))
@@ -26,8 +27,8 @@ func servePods(t testing.TB, n *netns.Namespace) {
 			echo(w)
 			return
 		}
-		_, _ = io.Copy(io.Discard, r.Body)                 // the client notices a failure
-		size, _ := strconv.Atoi(r.URL.Query().Get("size")) // none means 0
+		_, _ = io.Copy(io.Discard, r.Body)                 // Errors are counted on the client's side.
+		size, _ := strconv.Atoi(r.URL.Query().Get("size")) // A missing size means 0.
 		w.Header().Set("Content-Length", strconv.Itoa(size))
 		_, _ = io.WriteString(w, content[:size])
 	})}
@@ -36,7 +37,7 @@ func servePods(t testing.TB, n *netns.Namespace) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// echo serves a WebSocket. The client notices each failure.
+// echoWebSocket accepts a WebSocket, and sends back all data that it receives. Errors are counted on the client's side.
 func echo(w http.ResponseWriter) {
 	if conn, err := load.AcceptUpgrade(w); err == nil {
 		_, _ = io.Copy(conn, conn)

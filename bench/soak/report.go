@@ -12,16 +12,19 @@ import (
 	"headgate/bench/stage"
 )
 
+// result is the summary of the soak test, which is printed as JSON on the report's last line.
 type result struct {
 	Minutes  float64        `json:"minutes"`
 	Requests int            `json:"requests"`
 	Failed   int            `json:"failed"`
 	Events   map[string]int `json:"events"`
-	// Most is the largest of Growth.
+	// Growth is the memory growth of each process, and MaxGrowth is the highest of these values.
 	Most   float64            `json:"memory_growth_percent"`
 	Growth map[string]float64 `json:"growth_percent"`
 }
 
+// report prints three tables: failed requests by kind of client, the changes that were made, and memory growth by process.
+// A "budget" is the highest acceptable value.
 func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-soak"), Machine: stage.Machine(),

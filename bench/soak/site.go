@@ -21,20 +21,21 @@ import (
 
 const (
 	httpPort, httpsPort    = 80, 443
-	kernelPort, streamPort = 5000, 5001
+	kernelPort, streamPort = 5000, 5001 // TCP ports that the kernel and the user-space proxy forward
 
 	plainHosts = 20
-	// previews is how many short-lived applications exist at a time. Clients ask the one in the middle, which is neither new nor about to go.
+	// previews is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
+	// Clients only use the application of median age, which is certain to be served.
 	previews = 12
 	// The user "bench" with the password "password".
 	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
 	origin       = "https://app.test"
-	sideService  = "http://h0.default.svc"
+	sideService  = "http://h0.default.svc" // the target of authentication and mirror requests
 )
 
 type annotations = map[string]string
 
-// features are the annotations of the hosts that have any, by name.
+// features returns the annotations of the Ingresses that use a feature, keyed by Ingress name.
 func features() map[string]annotations {
 	return map[string]annotations{
 		"cors":     {"enable-cors": "true", "cors-allow-origin": origin},
@@ -49,13 +50,14 @@ func features() map[string]annotations {
 	}
 }
 
-// site is the objects in the cluster. What changes gets names and addresses that were never used, so that a cache without a bound grows.
+// site manages the Kubernetes objects of the soak test. Each change uses names and addresses that have not been used before, so that
+// an unbounded cache in the gateway shows up as memory growth.
 type site struct {
 	api *cluster.Cluster
-	// names are those of the lasting Ingresses. Each has a Service and a Secret of its name.
+	// names lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
 	names    []string
 	services []string
-	pods     map[string][]string
+	pods     map[string][]string // endpoint addresses by Service, oldest first
 	lastPod  int
 	newest   atomic.Int64 // number of the newest preview
 }
@@ -93,7 +95,7 @@ func annotated(i *networkingv1.Ingress, with annotations) *networkingv1.Ingress 
 	return i
 }
 
-// balance makes a Service a load balancer on a port of the VIP.
+// exposeAsLoadBalancer turns a Service into a LoadBalancer on a port of the gateways' virtual IP.
 func (s *site) balance(t testing.TB, name string, port int32, with annotations) {
 	services, class := s.api.Client.CoreV1().Services(cluster.Namespace), "headgate.io/load-balancer"
 	service, err := services.Get(t.Context(), name, metav1.GetOptions{})
@@ -122,7 +124,7 @@ func (s *site) replacePod(t testing.TB, n int) {
 
 func preview(n int64) string { return fmt.Sprint("preview-", n) }
 
-// addPreview creates an Ingress with a Service and a regular expression of its own.
+// addPreview creates a new Service, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
 	name, regex := preview(s.newest.Load()+1), networkingv1.PathTypeImplementationSpecific
 	ingress := annotated(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
@@ -147,7 +149,7 @@ func (s *site) remove(ctx context.Context, name string) error {
 	return s.api.Client.CoreV1().Services(cluster.Namespace).Delete(ctx, name, metav1.DeleteOptions{})
 }
 
-// addProfile creates an Ingress whose settings make both hosts reload nginx.
+// addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both hosts reload nginx.
 func (s *site) addProfile(t testing.TB, n int) {
 	ingress := cluster.Ingress(fmt.Sprint("tuned-", n), "h0", "/")
 	product.Must(t, s.api.Create(t.Context(), annotated(ingress, annotations{"proxy-buffers-number": strconv.Itoa(5 + n)})))
