@@ -12,12 +12,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// laterEdit is a change to Traefik's objects after a migration in place. Each has a host of its own.
+// laterEdit is a change to Traefik's objects after `headgate migrate --in-place`. That command serves ("adopts") an existing Ingress
+// if it can, and otherwise converts it into a copy. If a later edit restricts access in a way that headgate cannot follow, the route
+// must fail closed with a 500 or 503. Each edit uses its own hostname.
 type laterEdit struct {
-	// before exists during the migration. Afterwards, applied is applied and deleted is deleted.
+	// These manifests exist during the migration, are applied after it, and are deleted after it, respectively.
 	before, applied, deleted string
-	// request is a host below example.test with a path. traefik and headgate are its statuses after the edit; 0 means a failed handshake.
-	request           string
+	// request is "NAME/PATH", short for https://NAME.example.test/PATH.
+	request string
+	// traefik and headgate are the statuses that the two gateways return after the edit. 0 means a failed TLS handshake.
 	traefik, headgate int
 }
 
@@ -30,7 +33,8 @@ func allowList(name, network string) string {
 	return traefikObject("Middleware", name, "ipAllowList: {sourceRange: ["+network+"]}")
 }
 
-// traefikIngress serves a place such as "wiki/admin", which is the prefix /admin of wiki.example.test.
+// traefikIngress returns an Ingress with Traefik middlewares. For example, the hostAndPath "wiki/admin" is the prefix /admin of
+// wiki.example.test.
 func traefikIngress(name, place string, middlewares ...string) string {
 	host, path, _ := strings.Cut(place, "/")
 	annotation := ""
@@ -54,7 +58,8 @@ func ingressRoute(name, place, middleware string) string {
 		"middlewares: [{name: %s}], services: [{name: app, port: 80}]}]", host, path, middleware))
 }
 
-// editsOfRoutes need no gateway-wide check. The Middleware hsts makes the migration copy an Ingress.
+// editsOfRoutes returns the edits that involve no gateway-wide access control. The Middleware "staff" requires a password, and "hsts"
+// forces the migration to copy an Ingress.
 func editsOfRoutes() []laterEdit {
 	adopted := func(name string) string { return traefikIngress(name, name) }
 	copied := func(name string, more ...string) string { return traefikIngress(name, name, append(more, "hsts")...) }
@@ -70,7 +75,7 @@ func editsOfRoutes() []laterEdit {
 		{adopted("blog"), traefikIngress("login", "blog/wp-login", "staff"), "", "blog/wp-login.php", 401, 503},
 		{copied("news"), traefikIngress("editor", "news/wp-login", "staff"), "", "news/wp-login.php", 401, 503},
 
-		// These close nothing.
+		// These edits must not make the requested path fail closed.
 		{"", "", "", "blog/about", 200, 200},
 		{traefikIngress("mapped", "mapped", "staff"), "", "", "mapped/", 401, 401},
 		{adopted("docs"), traefikIngress("drafts", "docs/drafts/", "staff"), "", "docs/drafts.html", 200, 200},
@@ -81,20 +86,21 @@ func editsOfRoutes() []laterEdit {
 	}
 }
 
-// TestLaterEdits checks headgate's side. `make test-traefik` also checks that Traefik gives the listed statuses.
+// TestLaterEdits checks headgate's statuses. `make test-traefik` also checks Traefik's.
 func TestLaterEdits(t *testing.T) {
 	edits := editsOfRoutes()
 	m := prepareMoveInPlace(t)
 	m.migrateBefore(edits, 0)
 	m.edit(edits)
 
-	// The guide detaches the copies before the old gateway is removed.
+	// Before Traefik is removed, the migration guide turns off followOldGateway. A copy is then served even if its original is deleted.
 	product.Replace(t, m.edge.Config, strings.Replace(product.Read(t, m.edge.Config), "followOldGateway: true", "", 1))
 	m.headgate(0, "reload")
 	m.awaitStatus(newAddress, "deleted/", 200)
 }
 
-// migrateBefore creates the objects from before the edits, gives Traefik further arguments, migrates, and starts headgate.
+// migrateBefore creates the initial objects of the edits, and adds arguments to Traefik's Deployment. It then runs the migration,
+// which must exit with exitCode, and starts headgate.
 func (m *moveInPlace) migrateBefore(edits []laterEdit, exitCode int, arguments ...string) {
 	t := m.t
 	deployments := m.cluster.Client.AppsV1().Deployments("shop")
@@ -124,7 +130,7 @@ func (m *moveInPlace) migrateBefore(edits []laterEdit, exitCode int, arguments .
 	}
 }
 
-// edit makes the edits, and checks headgate's responses.
+// applyAndCheckEdits makes the edits, and checks headgate's responses.
 func (m *moveInPlace) edit(edits []laterEdit) {
 	// The harmless edits are at the end of the list. They are made first and checked last, so headgate has seen them by then.
 	for _, e := range slices.Backward(edits) {

@@ -1,5 +1,6 @@
-// Package migration tests the converters, and a move from ingress-nginx under load: with a real API server, 60 Ingresses, and a plain
-// nginx in place of ingress-nginx. test/system/howto runs the commands of the migration guides.
+// Package migration tests `headgate migrate`, which converts the configuration of other gateways. This file migrates 60 Ingresses from
+// ingress-nginx under load, with a real API server and a plain nginx in place of ingress-nginx. The commands of the migration guides
+// are tested in test/system/howto.
 package migration
 
 import (
@@ -20,7 +21,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The addresses of the two gateways.
+// The addresses of the old gateway and of headgate.
 const (
 	oldAddress = "192.0.2.50"
 	newAddress = "192.0.2.10"
@@ -28,6 +29,8 @@ const (
 
 func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
+// The test runs both gateways side by side, moves the clients to headgate, rolls back, and moves them again. No request may fail.
+// In headgate's reports, "alike" means that both gateways behave the same.
 func TestTheMoveFromIngressNginx(t *testing.T) {
 	addAddresses(t, oldAddress, newAddress)
 	site := startSite(t, onlyClass)
@@ -39,7 +42,8 @@ func TestTheMoveFromIngressNginx(t *testing.T) {
 	report := r.headgate(0, "migrate", "ingress-nginx", "--kubeconfig", r.cluster.KubeconfigPath, "--set", "publish.addresses="+newAddress)
 	r.expect(report, "60 Ingresses: 60 alike")
 	r.install(newAddress)
-	// Over http and https: two paths for a prefix and four for a regular expression, then one logged path of each Ingress.
+	// Each path is requested over HTTP and HTTPS. The 280 requests are two paths for each prefix rule and four for each regex rule. The
+	// 120 are one path from the access log for each Ingress.
 	r.expect(r.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
 	r.findsADifference()
 	if addresses := r.published("plain0"); len(addresses) > 0 {
@@ -51,14 +55,14 @@ func TestTheMoveFromIngressNginx(t *testing.T) {
 	product.Until(t, "the status names headgate", func() bool { return slices.Equal(r.published("plain0"), []string{newAddress}) })
 	load.moveTo(t, newAddress)
 
-	// The way back. headgate restarts while it still has the clients.
+	// Roll back. headgate is restarted while the clients still use it.
 	r.setStatus("true", "false")
 	r.restart()
 	load.moveTo(t, oldAddress)
 
 	load.moveTo(t, newAddress)
 	r.old.stop()
-	load.moveTo(t, newAddress)
+	load.moveTo(t, newAddress) // waits for more requests, now without the old gateway
 	load.finish(t)
 }
 
@@ -74,7 +78,7 @@ func addAddresses(t *testing.T, addresses ...string) {
 	}
 }
 
-// operator carries out the migration. Its working directory is that of the edge host.
+// operator plays the administrator who carries out the migration. edge is the headgate host, in whose directory all commands run.
 type operator struct {
 	t       *testing.T
 	cluster *apiserver.Cluster
@@ -87,7 +91,7 @@ func (r *operator) install(addresses ...string) {
 	edge := r.edge
 	r.cluster.Apply(r.t, product.Read(r.t, edge.Path("headgate-migration/rbac.yaml")))
 	product.Replace(r.t, edge.Config, product.Read(r.t, edge.Path("headgate-migration/headgate.yaml")))
-	// The file stays as it was written. The environment says what is different on a host without the package.
+	// Use the generated file unchanged. Environment variables override the settings that differ from a packaged installation.
 	edge.Env = append(edge.Env, "HEADGATE_PROXY_MODE=managed", "HEADGATE_PROXY_WORKERPROCESSES=2",
 		"HEADGATE_KUBECONFIG="+r.cluster.ServiceAccountKubeconfig(r.t, "headgate-system", "headgate"),
 		"HEADGATE_STATEDIR="+edge.StateDir, "HEADGATE_RUNTIMEDIR="+edge.RuntimeDir,
@@ -111,12 +115,12 @@ func (r *operator) compare() string {
 		r.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
 }
 
-// headgate runs a command that must exit with the code, and returns its standard output.
+// runCLI runs a headgate command, checks its exit code, and returns its stdout.
 func (r *operator) headgate(code int, args ...string) string {
 	r.t.Helper()
 	cmd := r.edge.Command(args...)
 	switch args[0] {
-	case "migrate": // It runs where there is no headgate.yaml yet.
+	case "migrate": // drop the --config flag, because headgate.yaml does not exist yet
 		cmd.Args = append(cmd.Args[:1], args...)
 	case "compare":
 		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.WaitTimeout.String())
@@ -133,7 +137,7 @@ func (r *operator) headgate(code int, args ...string) string {
 	return string(out)
 }
 
-// stopProxy ends the nginx that has outlived its daemons, as under systemd.
+// stopProxy makes nginx stop at the end of the test. As under systemd, nginx has so far outlived each restart of the daemon.
 func (r *operator) stopProxy() {
 	r.edge.Stop()
 	r.edge.Start("--stop-proxy-with-daemon")
@@ -149,7 +153,8 @@ func (r *operator) expect(output string, texts ...string) {
 	}
 }
 
-// findsADifference adds an Ingress that the old gateway lacks, so that its first server answers. The clients do not ask for it.
+// checkCompareFindsDifference adds a redirecting Ingress that only headgate serves, and that the clients do not request. The old
+// gateway responds with 200 from its default server, so `headgate compare` must report a difference.
 func (r *operator) findsADifference() {
 	t := r.t
 	t.Helper()
@@ -179,7 +184,7 @@ func (r *operator) published(ingress string) (addresses []string) {
 	return addresses
 }
 
-// setStatus edits status.enabled in headgate.yaml.
+// setStatusEnabled changes status.enabled in headgate.yaml, which decides whether headgate writes the status of Ingresses.
 func (r *operator) setStatus(from, to string) {
 	r.t.Helper()
 	text := product.Read(r.t, r.edge.Config)

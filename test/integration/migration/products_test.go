@@ -23,17 +23,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestConvertedObjectsAnswerAsDocumented converts each case of testdata, and serves the result. A case PRODUCT/NAME.txtar has the
-// namespace PRODUCT-NAME, and these parts:
+// TestConvertedObjectsAnswerAsDocumented converts the configurations of other gateways, serves the results with headgate, and checks
+// the responses. Each case is a file testdata/PRODUCT/NAME.txtar, uses the namespace PRODUCT-NAME, and has these sections:
 //
-//	in.yaml       the input. $JWKS stands for the keys of the tokens, as JSON.
-//	later.yaml    routes that are added after the move. They are served beside the result, and the conversion does not see them.
-//	requests      one on a line; see request.
-//	certificates  lines "[NAMESPACE/]NAME [HOST]...". Each is a Secret with a certificate of the common name NAME. Without hosts it
-//	              is an authority, which is in ca.crt of a Secret and of a ConfigMap. The one named "backends" signs for the backends.
+//	in.yaml       The other gateway's objects. $JWKS is replaced by the public keys of the test's JWTs.
+//	later.yaml    Routes that are added after the migration. They are served, but not converted.
+//	requests      One request with its expected response per line. See the type request.
+//	certificates  Lines "[NAMESPACE/]NAME [HOST]...". Each creates a Secret with a certificate whose common name is NAME.
+//	              Without hosts, it creates a CA instead, as ca.crt of a Secret and of a ConfigMap.
+//	              The CA named "backends" issues the backends' certificates.
 //
-// The test makes the Services that the result names; see startEcho. The port 9001 of 127.0.0.1 answers, too. Cases that ask for
-// the same headgate.yaml share a proxy, so a case with settings of its own costs the start of one.
+// The test starts an echo server for each referenced Service, and another on 127.0.0.1:9001. Cases that generate the same
+// headgate.yaml share one gateway, so each case with different settings adds the time to start one.
 func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 	startEcho(t, "127.0.0.1:9001", snapshot.Key{Name: "fixed"})
 	for _, cases := range bySettings(readCases(t, "*", "127.0.0.1")) {
@@ -53,20 +54,20 @@ func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 	}
 }
 
-// example is a case with its conversion.
+// conversionCase is a txtar file together with the result of its conversion.
 type example struct {
 	file, namespace string
 	requests        []request
 	input           []manifests.Raw
-	// objects are for headgate. services are those that they name, before the plan changes them.
+	// objects and settings are the manifests and the headgate.yaml that headgate serves.
 	objects, settings string
-	services          []service
+	services          []service // the referenced Services, without the edits that the converter asks for
 	findings          []report.Finding
-	// gateways has the address of each by its name, and that of the first for "".
+	// gateways maps each Gateway's name to its address. The key "" maps to the first Gateway's address.
 	gateways map[string]string
 }
 
-// readCases takes the cases whose folder matches a pattern. Their backends listen on the address pods.
+// readCases reads and converts the cases in the folders that match a pattern. It starts their backends on podIP.
 func readCases(t *testing.T, folder, pods string) (all []*example) {
 	files, err := filepath.Glob("testdata/" + folder + "/*.txtar")
 	product.Must(t, err)
@@ -78,6 +79,7 @@ func readCases(t *testing.T, folder, pods string) (all []*example) {
 		}
 		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificates(t, parts["certificates"]))
 		r := converted(t, c.namespace, input)
+		// The conversion must be idempotent.
 		if again := converted(t, c.namespace, input, r.Objects, r.Secrets); !bytes.Equal(r.Objects, again.Objects) || !bytes.Equal(r.Secrets, again.Secrets) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
 		}
@@ -95,6 +97,7 @@ func readCases(t *testing.T, folder, pods string) (all []*example) {
 	return all
 }
 
+// convertManifests runs the converter on the given files. The value "s3cret" of the test Secrets must not leak into other objects.
 func converted(t *testing.T, namespace string, texts ...[]byte) *convert.Report {
 	t.Helper()
 	files, input := &gitops.Files{Namespace: namespace}, framework.NewInput(products.All())
@@ -119,7 +122,7 @@ func split(t *testing.T, file string, text []byte) []manifests.Raw {
 	return objects
 }
 
-// manifest returns an object of the case, with its namespace.
+// parseObject decodes an object. Its namespace defaults to that of the case.
 func (c *example) manifest(t *testing.T, o manifests.Raw) *framework.Object {
 	var fields framework.Map
 	product.Must(t, yaml.Unmarshal(o.JSON, &fields))
@@ -132,7 +135,8 @@ var (
 	poolRequest  = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
 )
 
-// assemble gives each Gateway an address that begins with network, and adds the Secrets, ConfigMaps and Services.
+// buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes
+// the GatewayClass and the pool annotations, and gives each Gateway a fixed address that starts with addressPrefix.
 func (c *example) assemble(t *testing.T, r *convert.Report, network string) {
 	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(r.Objects), ""), "")
 	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
@@ -158,7 +162,7 @@ func document(t *testing.T, object any) string {
 	return "---\n" + string(text)
 }
 
-// settingsOf returns the keys of headgate.yaml that hold for a folder of manifests, too.
+// settingsOf returns the generated headgate.yaml without the keys that need a cluster.
 func settingsOf(t *testing.T, r *convert.Report) string {
 	var keys framework.Map
 	product.Must(t, yaml.Unmarshal(r.Config, &keys))
@@ -167,7 +171,7 @@ func settingsOf(t *testing.T, r *convert.Report) string {
 	return document(t, keys)
 }
 
-// reports takes "LEVEL: WORDS", or nothing.
+// hasFinding reports whether the conversion has a finding that matches "LEVEL: PART OF THE MESSAGE". An empty text always matches.
 func (c *example) reports(text string) bool {
 	level, words, _ := strings.Cut(text, ": ")
 	return text == "" || slices.ContainsFunc(c.findings, func(f report.Finding) bool { return string(f.Level) == level && strings.Contains(f.Message, words) })

@@ -17,34 +17,39 @@ import (
 	"headgate/test/kit/product"
 )
 
-// request is a line of a case. Single quotes keep spaces within a word.
+// request is one line of the "requests" section of a conversion test case. Single quotes keep spaces within a word.
 //
-//	METHOD URL [Header:value]... [OPTION=value]... => ANSWER [| ANSWER OF THE OLD GATEWAY [| LEVEL: WORDS]]
+//	METHOD URL [Header:value]... [OPTION=value]... => RESPONSE [| RESPONSE OF THE OLD GATEWAY [| LEVEL: WORDS]]
 //
-// The URL may be https and have a port, which is how TCP and TLS routes are asked. The method UDP sends a datagram to udp://HOST:PORT.
-// In the URL and in headers, jwt{CLAIMS} is a token with these claims as JSON, and forged{CLAIMS} one with the signature of another
-// key. In Authorization it gets the word Bearer. The options are:
+// For example:
 //
-//	gateway=NAME  the Gateway, if it is not the first one
-//	body=TEXT     the body
+//	GET http://shop.test/api/users => 200 backend=api path=/users
+//
+// To test a TCP or TLS route, use an http or https URL with its port. The method UDP sends a datagram to udp://HOST:PORT.
+// In the URL and in headers, jwt{CLAIMS} becomes a JWT with these JSON claims, and forged{CLAIMS} a JWT signed with the wrong key.
+// In an Authorization header, "Bearer" is put before the token. The options are:
+//
+//	gateway=NAME  the Gateway to connect to; the default is the first one
+//	body=TEXT     the request body
 //	from=ADDRESS  the client's address, in 127.0.0.0/8
-//	sni=NAME      the name in the handshake, if it is not the host; it may be empty
-//	tls=1.2       the only version that the client offers
-//	client=NAME   the authority that has signed the client's certificate
+//	sni=NAME      the TLS server name, if it differs from the host; it may be empty
+//	tls=1.2       the only TLS version that the client offers
+//	client=NAME   the CA that issues the client's certificate
 //
-// An answer is a status, or "refused" if there is none, and then any of:
+// A RESPONSE is "refused" if the connection should fail. Otherwise it is a status, followed by any of:
 //
-//	backend=NAME path=PATH host=HOST request.Header=value  what the backend has got
-//	protocol=HTTP/2.0 backendTLS=SNI backendClient=NAME    how it has got that; without SNI, backendTLS is "-"
-//	response.Header=value body=TEXT
-//	certificate=NAME tls=1.3                               the common name and the version that the client sees
+//	backend=NAME path=PATH host=HOST request.Header=value  the request that the backend received
+//	protocol=HTTP/2.0 backendTLS=SNI backendClient=NAME    the backend's connection; without SNI, backendTLS is "-"
+//	response.Header=value body=TEXT                        the response that the client received
+//	certificate=NAME tls=1.3                               the server's common name and the TLS version
 //
-// The last part demands a finding of that level in the report, with these words.
+// "LEVEL: WORDS" requires that the conversion report has a finding of that level which contains these words.
 type request struct {
 	line, method, url string
 	headers           []string
 	options           map[string]string
 
+	// The three parts after "=>". wantFromOldGateway defaults to want.
 	answer, before, reported string
 }
 
@@ -77,11 +82,11 @@ func readRequests(text string) (all []request) {
 	return all
 }
 
-// ask sends the request to an address, and says in what the answer differs from the wanted one.
+// sendAndCompare sends the request to a gateway, and describes how the response differs from the wanted one. It returns "" if they match.
 func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 	var got func(name string) string
 	var err error
-	_ = product.Poll(product.WaitTimeout, func() error { // the last answer is judged below
+	_ = product.Poll(product.WaitTimeout, func() error { // after a timeout, the last response is checked below
 		got, err = r.send(t, address)
 		if err == nil && claims.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
 			return errors.New("the keys are still being fetched")
@@ -102,7 +107,7 @@ func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 	return wrong
 }
 
-// send returns the parts of the answer by their names.
+// send sends the request, and returns a function that looks up a part of the response by name, such as "status" or "backend".
 func (r request) send(t *testing.T, address string) (func(name string) string, error) {
 	out := httpclient.Request{
 		Method: r.method, URL: withTokens(t, r.url), Body: r.options["body"], From: cmp.Or(r.options["from"], "127.0.0.1"), TLS: r.tlsConfig(t),
@@ -127,9 +132,9 @@ var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS1
 
 func (r request) tlsConfig(t *testing.T) *tls.Config {
 	version := versions[r.options["tls"]]
-	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // the answer names the certificate
+	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // cases check it with certificate=NAME
 	if name, given := r.options["sni"]; given {
-		config.ServerName = cmp.Or(name, "127.0.0.1") // with an address, the client sends no name
+		config.ServerName = cmp.Or(name, "127.0.0.1") // Go sends no SNI for an IP address
 	}
 	if name := r.options["client"]; name != "" {
 		own := product.Issue(t, authority(t, name), "client", "client.test")
@@ -138,6 +143,7 @@ func (r request) tlsConfig(t *testing.T) *tls.Config {
 	return config
 }
 
+// responseLookup returns the lookup function for a response. The backend describes the request that it received in Echo-* headers.
 func partsOf(response httpclient.Response) func(name string) string {
 	parts := map[string]string{"status": strconv.Itoa(response.Status), "body": strings.TrimSpace(response.Body)}
 	if state := response.TLS; state != nil {
@@ -151,7 +157,7 @@ func partsOf(response httpclient.Response) func(name string) string {
 	}
 }
 
-// sendDatagram gives an answer the status 200.
+// sendDatagram sends a UDP datagram. It presents the reply, which is the backend's name, as a response with status 200.
 func sendDatagram(address string) (func(name string) string, error) {
 	conn, err := net.Dial("udp", address)
 	if err != nil {

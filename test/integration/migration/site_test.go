@@ -18,12 +18,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// kind is a kind of Ingress, what ingress-nginx makes of it, and a request of a client. Each has a Service of its name.
+// kind describes one kind of Ingress in the cluster that the tests migrate, such as a plain one or one with a redirect. It includes
+// the equivalent nginx configuration for the fake ingress-nginx, and a request with its expected status.
+// Each kind has its own Service, with the kind's name.
 type kind struct {
 	name, subdomain, annotations, path string
 	tls                                bool
-	location                           string // the content of the server block, where PASS stands for the backend
-	request                            string // with HOST for the name
+	location                           string // body of the nginx server block; PASS is replaced by a proxy_pass directive
+	request                            string // URL; HOST is replaced by the Ingress's hostname
 	status                             int
 }
 
@@ -44,13 +46,14 @@ var kinds = []kind{
 
 const (
 	ofEachKind = 10
-	// token is in the query of a request, and must not be in any output.
+	// querySecret is sent in a query string, and must not appear in the output of any headgate command.
 	token = "hunter2"
 )
 
 func (k kind) host(i int) string { return fmt.Sprintf("%s%d.example.test", k.name, i) }
 
-// class is one controller of ingress-nginx. Its Ingresses and Services have the prefix in their names.
+// class is an IngressClass that is migrated from a controller at oldAddress to headgate at newAddress. The names of its Ingresses and
+// Services start with prefix.
 type class struct {
 	name, prefix           string
 	oldAddress, newAddress string
@@ -79,7 +82,7 @@ spec:
 `, c.prefix+k.name, i, k.annotations, c.name, certificate, k.subdomain+k.host(i), cmp.Or(k.path, "/"), pathType)
 }
 
-// site is the applications, as manifests and as the server blocks of the old gateway.
+// site describes the applications of one class twice: as manifests for headgate, and as nginx server blocks for the old gateway.
 type site struct {
 	class              class
 	manifests, servers string
@@ -106,12 +109,13 @@ func startSite(t *testing.T, c class) site {
 	return s
 }
 
-// startPod starts an application whose body tells what it was asked. Its cookie and its nonce change with each answer.
+// startPod starts a backend that echoes its name and the request in the response body. Its cookie and its X-Nonce header differ in
+// each response, as in a real application.
 func startPod(t *testing.T, address, name string) string {
 	listener, err := net.Listen("tcp", address)
 	product.Must(t, err)
 	pod := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("X-Powered-By", "PHP") // the ConfigMap hides it
+		w.Header().Set("X-Powered-By", "PHP") // ingress-nginx's ConfigMap hides this header
 		w.Header().Set("X-Nonce", rand.Text())
 		w.Header().Set("Set-Cookie", "session="+rand.Text()+"; Path=/; HttpOnly")
 		_, _ = fmt.Fprintln(w, name, r.Host, r.RequestURI, r.Header.Get("X-Forwarded-Proto"))
@@ -121,7 +125,7 @@ func startPod(t *testing.T, address, name string) string {
 	return address
 }
 
-// oldGateway is a plain nginx that answers and logs as ingress-nginx does.
+// oldGateway is a plain nginx that responds and logs like ingress-nginx.
 type oldGateway struct {
 	accessLog string
 	stop      func() // lets open requests finish
@@ -136,15 +140,16 @@ func startOldGateway(t *testing.T, s site) oldGateway {
 daemon off; pid nginx.pid; events {}
 http {
   client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
-  log_format upstreaminfo '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent" '
-    '$request_length $request_time [$upstream] [] $upstream_addr $upstream_response_length $upstream_response_time $upstream_status $request_id';
+  log_format upstreaminfo '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent '
+    '"$http_referer" "$http_user_agent" $request_length $request_time [$upstream] [] '
+    '$upstream_addr $upstream_response_length $upstream_response_time $upstream_status $request_id';
   access_log access.log upstreaminfo;
   server_names_hash_bucket_size 128;
   proxy_set_header Host $host;
   proxy_set_header X-Forwarded-Proto $scheme;
   proxy_hide_header X-Powered-By;
 `+s.servers+"}\n")
-	// Debian's nginx, whichever proxy is under test: OpenResty does not start without the path of its Lua libraries.
+	// Always use Debian's nginx here, even if the proxy under test is OpenResty, which would need the path of its Lua libraries.
 	cmd := exec.Command("/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	log := &product.Log{}
 	cmd.Stdout, cmd.Stderr = log, log

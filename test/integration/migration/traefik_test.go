@@ -21,8 +21,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestBesideTheRealTraefik gives each case of testdata/traefik to Traefik through an API server, and its conversion to headgate.
-// Traefik must give the answers that the case expects, and `headgate compare` must find no other difference than those it names.
+// TestBesideTheRealTraefik verifies the cases in testdata/traefik against the real Traefik. Traefik reads each case's input from an
+// API server, while headgate serves the converted objects. Traefik must respond as the case expects, and `headgate compare` must find
+// no difference that the case does not mention.
 func TestBesideTheRealTraefik(t *testing.T) {
 	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
@@ -47,11 +48,12 @@ func TestBesideTheRealTraefik(t *testing.T) {
 
 const traefikAddress = "127.2.0.1"
 
-// chartArguments are those of a Traefik that the case does not describe.
+// defaultTraefikArguments are used for cases that contain no Traefik Deployment.
 const chartArguments = `--entryPoints.web.address=:80 --entryPoints.websecure.address=:443 --entryPoints.websecure.http.tls=true
 	--providers.kubernetesCRD.allowCrossNamespace=true --serversTransport.insecureSkipVerify=true`
 
-// startTraefik runs Traefik with the arguments of the case's Deployment, and waits until both providers have delivered.
+// startTraefik applies the case's objects, and runs Traefik with the arguments of the case's Deployment. It waits until Traefik has
+// loaded both its CRDs and the Ingresses.
 func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 	binary, err := exec.LookPath("traefik")
 	if err != nil {
@@ -62,7 +64,7 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 		switch o := c.manifest(t, raw); o.Kind {
 		case "Deployment":
 			args = o.Get("spec.template.spec.containers").Items()[0].Get("args").Texts()
-		case "Service":
+		case "Service": // added below, with endpoints
 		default:
 			namespaces, objects = append(namespaces, o.Namespace), objects+document(t, o.Copy())
 			for name, text := range filesOf(o) {
@@ -74,7 +76,8 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 		objects = strings.ReplaceAll(objects, s.Name+"."+s.Namespace+".svc:80", s.echo.String()) // the cluster has no DNS
 		namespaces, objects = append(namespaces, s.Namespace), objects+s.manifests(t, nil)
 	}
-	for _, ref := range plainBackend.FindAllStringSubmatch(objects, -1) { // those of hidden rules, which the conversion leaves out
+	// The converter omits rules that other rules shadow, so their Services do not exist yet. Traefik needs them.
+	for _, ref := range plainBackend.FindAllStringSubmatch(objects, -1) {
 		if key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]}); !slices.ContainsFunc(c.services, func(s service) bool { return s.key() == key }) {
 			own := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
 			objects += service{own, startEcho(t, podAddress+":0", key)}.manifests(t, nil)
@@ -99,7 +102,7 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 
 var plainBackend = regexp.MustCompile(`name: ([\w-]+)\s+port:\s+(?:number: )?80\n`)
 
-// markers are routes on the entry point that Traefik keeps for itself.
+// readinessRoutes are an IngressRoute and an Ingress on Traefik's internal entry point. Once both respond, Traefik has loaded the case.
 const markers = `
 apiVersion: traefik.io/v1alpha1
 kind: IngressRoute
@@ -112,7 +115,7 @@ metadata: {name: marker, annotations: {traefik.ingress.kubernetes.io/router.entr
 spec: {rules: [{host: ingresses, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: marker, port: {number: 80}}}}]}}]}
 `
 
-// filesOf returns those of the file provider, which are in the ConfigMap "files".
+// fileProviderFiles returns the files for Traefik's file provider if the object is the ConfigMap "files", and otherwise nil.
 func filesOf(o *framework.Object) map[string]string {
 	if o.Kind != "ConfigMap" || o.Name != "files" {
 		return nil
@@ -120,7 +123,9 @@ func filesOf(o *framework.Object) map[string]string {
 	return o.Get("data").TextMap()
 }
 
-// compareWithTraefik sends the requests that an access log can describe, and whose answers the case calls alike. It would use up a rate limit.
+// compareWithTraefik writes the case's requests as an access log, and has `headgate compare` replay them against both gateways. It
+// skips requests with an expected difference, requests that a log line cannot describe, and rate-limited URLs, whose limit the replay
+// would exhaust.
 func compareWithTraefik(t *testing.T, g *product.Gateway, c *example) {
 	logs := map[[2]string]string{}
 	for _, r := range c.requests {
@@ -131,7 +136,8 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *example) {
 			logs[at] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
 		}
 	}
-	// Traefik's own 404 has nosniff, and it varies even by the encoding of an empty body. It takes the port from Host, where compare writes none.
+	// Ignore known differences. Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an empty body. It also takes the
+	// forwarded port from the Host header, in which compare sends no port.
 	ignored := "body,header:X-Content-Type-Options,header:Vary"
 	for name := range strings.FieldsSeq("Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name

@@ -15,10 +15,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// noAnswer is the status of a request whose connection or handshake failed.
+// noResponse is the status of a request whose connection or TLS handshake failed.
 const noAnswer = 0
 
-// client verifies the host as `headgate scrape-config` says, and keeps its connection as Prometheus does.
+// newScraper returns a client that trusts the certificate printed by `headgate scrape-config`, and reuses its connection like
+// Prometheus. certificate is an optional client certificate.
 func (h *host) client(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
@@ -31,6 +32,7 @@ func (h *host) client(t *testing.T, serverName string, certificate *tls.Certific
 	return client
 }
 
+// get requests a URL with an optional bearer token, checks the status, and returns the body. An error response must not contain metrics.
 func get(t *testing.T, status int, client http.RoundTripper, url, token string) string {
 	t.Helper()
 	request := httpclient.Request{URL: url, Via: client}
@@ -44,7 +46,8 @@ func get(t *testing.T, status int, client http.RoundTripper, url, token string) 
 	return got.Body
 }
 
-// TestWhoMayScrape writes its PEM files with a byte order mark, as editors on Windows do.
+// The remote metrics listener requires TLS, an allowed client address, and either a token or a client certificate.
+// The test writes its PEM files with a byte order mark, as editors on Windows do.
 func TestWhoMayScrape(t *testing.T) {
 	t.Parallel()
 	const generated = "headgate.invalid"
@@ -78,6 +81,7 @@ func TestWhoMayScrape(t *testing.T) {
 	// Client certificates.
 	certified := h.client(t, generated, product.Issue(t, authority, "prometheus", "prometheus.test"))
 	get(t, 200, certified, url, "")
+	// These certificates have another issuer of the same name, are expired, or are only valid for servers.
 	for _, refused := range []*tls.Certificate{
 		product.Issue(t, product.Issue(t, nil, "clients"), "prometheus", "prometheus.test"),
 		product.Sign(t, authority, nil, &x509.Certificate{NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}),
@@ -88,12 +92,13 @@ func TestWhoMayScrape(t *testing.T) {
 	h.write(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
 	h.write(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
 	promtool(t, "check", "config", h.write(t, "prometheus.yml", "scrape_configs:\n"+h.run(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
+	// A broken CA file rejects client certificates, but tokens keep working.
 	h.write(t, "clients.crt", "emptied")
 	get(t, 401, certified, url, "")
 	get(t, 200, plain, url, fleet)
 	has(t, h.run(t, 1, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
 
-	// A certificate of the administrator, and its renewal.
+	// The administrator configures a server certificate. After its renewal, only a client that trusts the issuer can still connect.
 	issuer := product.Issue(t, nil, "servers")
 	renew := func() string {
 		c := product.Issue(t, issuer, "edge", "edge.test")
@@ -110,7 +115,7 @@ func TestWhoMayScrape(t *testing.T) {
 	get(t, noAnswer, pinned, url, fleet)
 	get(t, 200, trusting, url, fleet)
 
-	// The allow-list, on a connection that is open and on a new one.
+	// A changed allow-list applies both to an open connection and to a new one.
 	configure("allow: [192.0.2.0/24]")
 	h.run(t, 0, "reload")
 	get(t, 403, trusting, url, fleet)

@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// shipped returns the path of a file that the packages install for Prometheus or Grafana.
+// shippedFile returns the path of a file that headgate's packages install for Prometheus or Grafana.
 func shipped(t *testing.T, name string) string {
 	t.Helper()
 	product.LookAt(t, "docs/operations")
@@ -21,10 +21,12 @@ func shipped(t *testing.T, name string) string {
 	return path
 }
 
-// sign is series with a value, or with a start and a step, and the alert that they cause; "" for none.
+// alertCase is a set of time series, and the alert that they should fire. alert omits the prefix "Headgate", and is empty if none
+// should fire. The series are separated by "; ". Each has a constant value, or "START+STEP" for a value that grows every minute.
 type sign struct{ alert, series string }
 
-// situations last 20 minutes, with a sample each minute. Each costs promtool a database, so signs share one where they can.
+// alertScenarios each simulate 20 minutes, with one sample per minute. promtool creates a database for each scenario, which is slow,
+// so cases share a scenario where possible.
 var situations = map[string][]sign{
 	"all is well": {
 		{"", resourceAt("disk", 84)},
@@ -106,12 +108,12 @@ var situations = map[string][]sign{
 	},
 }
 
-// resourceAt returns the gauges of a resource that is so many percent full.
+// resourceAt returns the series of a resource whose usage is the given percentage of its limit.
 func resourceAt(kind string, percent int) string {
 	return fmt.Sprintf("headgate_resource_used{resource=%q} %d; headgate_resource_limit{resource=%[1]q} 100", kind, percent)
 }
 
-// certificateWith returns the gauges of a certificate that has some hours of its lifetime left.
+// certificateWith returns the series of a certificate with the given total and remaining lifetime.
 func certificateWith(id string, lifetimeHours, hoursLeft int) string {
 	const gauge = "headgate_build_certificate_%s_seconds{certificate=%q} %d"
 	return fmt.Sprintf(gauge+"; "+gauge, "lifetime", id, lifetimeHours*3600, "expiry_timestamp", id, hoursLeft*3600)
@@ -119,7 +121,7 @@ func certificateWith(id string, lifetimeHours, hoursLeft int) string {
 
 type object = map[string]any
 
-// unitTest is a test of promtool: at the end each sign has caused one alert, and no other fires.
+// promtoolTest converts a scenario into a promtool unit test. After 20 minutes, exactly the alerts of its cases must be firing.
 func unitTest(name string, signs []sign) object {
 	var input, firing []object
 	counts := map[string]int{}
@@ -156,9 +158,10 @@ func TestEachAlertFiresInItsSituation(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tests.yaml")
 	product.Replace(t, file, string(text))
 	promtool(t, "test", "rules", file)
+	// Every shipped alert must have a case.
 	for _, m := range regexp.MustCompile(`alert: Headgate(\w+)`).FindAllStringSubmatch(product.Read(t, rules), -1) {
 		if !slices.ContainsFunc(all, func(s sign) bool { return s.alert == m[1] }) {
-			t.Errorf("Headgate%s has no situation", m[1])
+			t.Errorf("Headgate%s has no test case", m[1])
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package monitoring tests the metrics from outside: who may scrape them, and what Debian's Prometheus makes of the output of
-// `headgate scrape-config`, of the Grafana dashboard and of the alert rules.
+// Package monitoring tests access control for headgate's metrics. With a real Prometheus, it also tests the output of `headgate
+// scrape-config`, the queries of the Grafana dashboard, and the alert rules.
 package monitoring
 
 import (
@@ -19,10 +19,10 @@ func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(m.Run, product.Headgate))
 }
 
-// host is a daemon with its proxy, and the address of metrics.remote.listen.
+// host is the gateway under test.
 type host struct {
 	*product.Gateway
-	remote string
+	remote string // the TLS listener for scrapes from other machines (metrics.remote.listen)
 }
 
 func newHost(t *testing.T) *host {
@@ -30,12 +30,13 @@ func newHost(t *testing.T) *host {
 	return &host{product.NewGateway(t, ""), product.FreeAddress(t)}
 }
 
-// configure takes further keys of metrics.remote, further keys of metrics, and further top-level keys.
+// configure writes headgate.yaml. The arguments are additional YAML for the section metrics.remote, the section metrics, and the top
+// level.
 func (h *host) configure(remote, metrics, others string) {
 	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s", h.Metrics, h.remote, remote, metrics, others))
 }
 
-// run gives the output of a command, or its error message if it is to fail.
+// runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.
 func (h *host) run(t *testing.T, code int, args ...string) string {
 	t.Helper()
 	var out, errOut bytes.Buffer
@@ -50,6 +51,7 @@ func (h *host) run(t *testing.T, code int, args ...string) string {
 	return strings.TrimSpace(out.String())
 }
 
+// writeFile writes a file into the host's directory, and returns its path.
 func (h *host) write(t *testing.T, name, text string) string {
 	t.Helper()
 	product.Replace(t, h.Path(name), text)

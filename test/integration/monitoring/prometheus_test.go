@@ -20,13 +20,13 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// prometheus is a running one that scrapes a host.
+// prometheus is a running Prometheus server that scrapes the gateway under test.
 type prometheus struct {
 	address string
 	host    *host
 }
 
-// startPrometheus does what docs/operations/metrics.md says for a Prometheus without the operator.
+// startPrometheus configures and starts Prometheus as docs/operations/metrics.md describes for setups without the Prometheus Operator.
 func startPrometheus(t *testing.T, h *host) *prometheus {
 	t.Helper()
 	p := &prometheus{product.FreeAddress(t), h}
@@ -44,7 +44,7 @@ func (p *prometheus) ask(path string, answer any) error {
 	return httpclient.Get(context.Background(), "http://"+p.address+"/api/v1/"+path).Decode(&struct{ Data any }{answer})
 }
 
-// shows sends requests until each query has a number to show.
+// awaitData waits until each PromQL query returns a number. Meanwhile, it sends requests to the gateway, so that rates have data.
 func (p *prometheus) shows(t *testing.T, queries ...string) {
 	t.Helper()
 	type series struct{ Value [2]any }
@@ -71,18 +71,20 @@ func (h *host) request(t *testing.T, path string) {
 
 func ingress(name, annotations, spec, service string) string {
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: team, annotations: {%s}},
- spec: {ingressClassName: edge, %s rules: [{host: %[1]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[4]s, port: {number: 80}}}}]}}]}}`,
+ spec: {ingressClassName: edge, %s rules: [{host: %[1]s.test,
+     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[4]s, port: {number: 80}}}}]}}]}}`,
 		name, annotations, spec, service)
 }
 
-// busyHost has something for each panel: a VIP, requests, a stream, a problem and a reload. Its VIP process runs in a lab.
+// startBusyHost starts a gateway that has data for every dashboard panel: a virtual IP (VIP), HTTP routes, TLS passthrough, a broken
+// Ingress and a reload. It also returns the separate network namespace in which the process that manages the VIP runs.
 func busyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
 	l := viplab.New(t, viplab.Config{
 		Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
 	})
 	vip := l.Hosts[0]
-	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // a busy machine's nginx is not a hung one
+	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // so that a slow nginx on a busy machine is not considered hung
 	l.Start(t)
 	l.Settled(t)
 
@@ -105,7 +107,7 @@ func busyHost(t *testing.T) (*host, *viplab.Host) {
 	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", shared+"gzip: {enabled: true}")
 	h.run(t, 0, "reload")
 	h.Settle(t)
-	// The daemon and the VIP process have different runtime folders here. Each must find the other, or the host is stale.
+	// Here the daemon and the VIP process have different runtime folders. Link their sockets, or the host would report itself as stale.
 	vipFolder := filepath.Dir(vip.Socket())
 	product.Must(t, os.Symlink(vipFolder, filepath.Join(h.RuntimeDir, "vip")))
 	adminFolderOfLab := filepath.Join(filepath.Dir(vipFolder), "admin")
@@ -159,6 +161,7 @@ func TestPrometheus(t *testing.T) {
 		for _, f := range nginxmetrics.Families() {
 			p.shows(t, f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
 		}
+		// In the queries below, "@" is short for ingress-nginx's metric prefix, and "SHOP" for the labels of the Ingress shop.
 		theirs := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP", `exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
 		p.shows(t,
 			theirs(`sum(@requests{SHOP,method="GET",status="500"}) == sum(headgate_proxy_requests_total{ingress="team/shop",status="500"})`),

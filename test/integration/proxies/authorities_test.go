@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// edgeWithSystemTrust prepares a route whose BackendTLSPolicy trusts the host's authorities. It returns the file of the pod's CA.
+// edgeWithSystemTrust prepares a gateway with a route whose BackendTLSPolicy trusts the system's CAs. The pod's certificate comes from
+// a private CA, which is written to caFile. The gateway is not started yet.
 func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 	t.Helper()
 	ca := product.Issue(t, nil, "company")
@@ -25,7 +26,7 @@ func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 
 	e = newEdge(t, 2)
 	e.Env = slices.DeleteFunc(e.Env, func(variable string) bool { return strings.HasPrefix(variable, "SSL_CERT_") })
-	// The limit makes the request use the pool that keeps no connections, where the pod must be verified as well.
+	// A concurrency limit of 1 selects the nginx upstream without keepalive, which must verify the pod's certificate too.
 	service := product.Service{Name: "app", Namespace: "app", Annotations: oneAtATime}
 	e.Write("app.yaml", service.At(pod.Listener.Addr().String()), e.httpRoute(t, "app", ""),
 		`{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {name: app, namespace: app},
@@ -35,6 +36,7 @@ func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 	return e, caFile
 }
 
+// nginx must trust the same system CAs as the headgate daemon, whatever its own OpenSSL build uses by default.
 func TestTheProxyTrustsTheAuthoritiesOfTheDaemon(t *testing.T) {
 	t.Parallel()
 	expect := func(t *testing.T, e edge, status int) {
@@ -45,6 +47,7 @@ func TestTheProxyTrustsTheAuthoritiesOfTheDaemon(t *testing.T) {
 	t.Run("the bundle of the distribution", func(t *testing.T) {
 		needs.OrSkip(t, needs.Root(), needs.Programs("unshare"))
 		e, caFile := edgeWithSystemTrust(t)
+		// Replace the system's CA bundle in a private mount namespace.
 		const withOwnBundle = `mount --bind "$0" /etc/ssl/certs/ca-certificates.crt && exec "$@"`
 		e.Cmd = exec.Command("unshare", append([]string{"--mount", "sh", "-c", withOwnBundle, caFile}, e.Command("run").Args...)...)
 		e.Cmd.Env = e.Env

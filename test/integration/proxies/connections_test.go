@@ -20,13 +20,15 @@ import (
 	"headgate/test/kit/product"
 )
 
+// startApplication starts a pod, and returns the manifests that serve it as app.test with these Ingress annotations.
 func application(t *testing.T, annotations string) string {
 	t.Helper()
 	pod := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {})
 	return flood.Application{Name: "app", Backend: pod, IngressAnnotations: annotations}.Manifests()
 }
 
-// reloadWith changes a file of the running proxy behind the daemon's back, and waits until its only worker has been replaced.
+// editAndReload edits a generated file of nginx without the daemon's knowledge. It reloads nginx, and waits until the single worker is
+// replaced.
 func (e edge) reloadWith(t *testing.T, file, pattern, replacement string) {
 	t.Helper()
 	before := product.Read(t, file)
@@ -44,7 +46,7 @@ func (e edge) reloadWith(t *testing.T, file, pattern, replacement string) {
 	})
 }
 
-// connectionsInUse returns the figure that `headgate status` shows.
+// connectionsInUse returns the number of connections in use in the fullest nginx worker, as `headgate status` shows it.
 func (e edge) connectionsInUse(t *testing.T) int {
 	t.Helper()
 	var report struct {
@@ -60,9 +62,9 @@ func (e edge) connectionsInUse(t *testing.T) int {
 
 func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
 	t.Parallel()
-	const idleClients = 50 // each has at least two control streams
+	const idleClients = 50 // each has at least two control streams, which occupy nginx connections
 	const busyClients = 60
-	const ownSockets = 30 // at most so many listeners and timers
+	const ownSockets = 30 // upper bound for the connections of nginx's own listeners and timers
 	e := newEdge(t, 1)
 	var clients []http.RoundTripper
 	for range idleClients {
@@ -72,7 +74,7 @@ func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
 	for _, via := range clients {
 		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: via}).Expect(http.StatusOK))
 	}
-	// The figure is updated once a second. It is new enough when it includes these clients, which come last.
+	// The count is updated once per second. Connect the busy clients last, so that a count which includes them is recent enough.
 	for range busyClients {
 		e.sendRaw(t, "GET / HTTP/1.1\r\n")
 	}
@@ -82,7 +84,8 @@ func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
 	}
 }
 
-// Under systemd the proxy has its own unit, so the daemon cannot fit worker_connections to its limit of open files.
+// If nginx may open fewer files than worker_connections, it must close idle connections in time to accept new ones. This can happen
+// under systemd, where nginx has its own unit and the daemon cannot adapt worker_connections to its limit.
 func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	t.Parallel()
 	const openFiles = workerConnections / 2
@@ -98,16 +101,17 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	}
 }
 
-// A password is checked in a timer, and nginx drops a timer for which the worker has no free connection.
+// headgate checks passwords in an nginx timer, and nginx drops a timer if the worker has no free connection. The login must still
+// succeed once connections are free again.
 func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	t.Parallel()
 	const users = "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6" // her password is "secret"
 	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	e := newEdge(t, 1)
-	e.ProxyIsKilled = true // nginx logs an alert for each timer that it drops
+	e.ProxyIsKilled = true // skips the check of the error log, where nginx reports each dropped timer
 	e.serve(t, application(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: app}, data: {auth: "`+encode(users)+`"}}`)
-	// The overload protection would keep the worker from filling up. A wrong declaration turns it off.
+	// headgate's overload protection would keep the worker from filling up. Disable it by corrupting an FFI declaration that it needs.
 	luaDir := regexp.MustCompile(`lua_package_path "?([^?]+)`).FindStringSubmatch(e.NginxConf())[1]
 	e.reloadWith(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
 
@@ -119,6 +123,7 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 		}
 		return strings.Contains(product.ErrorLogs(e.Dir), "phases/start.lua")
 	})
+	// Finish the login request now that the worker is full, and wait until nginx logs that it has dropped the timer.
 	_, err := io.WriteString(login, "\r\n")
 	product.Must(t, err)
 	product.Mentions(t, "shared/timers.lua", func() string { return product.ErrorLogs(e.Dir) })

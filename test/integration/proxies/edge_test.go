@@ -1,5 +1,5 @@
-// Package proxies_test checks behaviour that differs between releases of nginx, of its Lua module, and OpenResty.
-// `make test-proxy` runs it, along with parts of other suites, on any proxy.
+// Package proxies_test checks behaviour that differs between releases of nginx, of its Lua module, and of OpenResty.
+// `make test-proxy` runs it, along with parts of other suites, against a chosen nginx binary.
 package proxies_test
 
 import (
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 // workerConnections is small, so that a test can fill a worker.
 const workerConnections = 256
 
-// edge is a gateway that also listens for HTTP/3 if its proxy can.
+// edge is the gateway under test. It also listens for HTTP/3 if its nginx supports that.
 type edge struct {
 	*product.Gateway
 	client   httpclient.Client
@@ -55,7 +55,7 @@ func (e edge) serve(t *testing.T, manifests ...string) {
 	e.Settle(t)
 }
 
-// overHTTP3 returns a transport with a QUIC connection of its own.
+// newHTTP3Transport returns a transport with its own QUIC connection. It skips the test if nginx lacks HTTP/3.
 func (e edge) overHTTP3(t *testing.T) *http3.Transport {
 	t.Helper()
 	if !e.hasHTTP3 {
@@ -93,13 +93,13 @@ func (e edge) sendRaw(t *testing.T, text string) net.Conn {
 	return conn
 }
 
-// control reads a page of the proxy's control socket.
+// queryControlSocket requests a path of the proxy's internal control API.
 func (e edge) control(t *testing.T, path string) httpclient.Response {
 	t.Helper()
 	return httpclient.Unix(filepath.Join(e.RuntimeDir, "proxy", "control.sock")).Get(t.Context(), "http://proxy"+path).Must(t)
 }
 
-// count returns a figure of the proxy's report on an application with one pod, such as "queued" or "inFlight".
+// upstreamStat returns a load-balancing statistic, such as "queued" or "inFlight", for an application that has one pod.
 func (e edge) count(t *testing.T, application, field string) int {
 	t.Helper()
 	report := e.control(t, fmt.Sprintf("/v1/peers?upstream=%[1]s/%[1]s/80", application)).Body
