@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// TestNamedSecretsStandBesideTheOthers: what one watch reports on a name takes nothing away that the other knows, in whatever
-// order a Secret is seen to be made again with the other type.
+// TLS Secrets come from a list, and Opaque Secrets from individual watches. Here the Secret "peers" is recreated as Opaque and then as
+// TLS again, with the events of the two watches out of order. An event of one watch must never remove the other watch's Secret.
 func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	tables, m := newTables(), newMemo()
 	usual := func(uid string) *held {
@@ -52,20 +52,21 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	tables.remove(first.id)
 	want("the old one is gone", "alpha u8, peers u2, zone u9")
 	tables.put(third)
-	tables.put(second) // a late event of what was removed by then
+	tables.put(second) // a late event for the Opaque Secret, which is already deleted
 	tables.remove(second.id)
 	want("back again", "alpha u8, peers u3, zone u9")
 	if got := tables.size(); got != 3 {
 		t.Errorf("%d objects", got)
 	}
+	// Only entries that headgate can use are kept in memory, which excludes the long text under "password".
 	named := tables.snapshot().Secrets[0]
 	if keys := slices.Sorted(maps.Keys(named.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
 		t.Errorf("kept %v", keys)
 	}
 }
 
-// TestNamedSecretsAreSharedOut: one namespace that names thousands of Secrets takes none away from the others, and each Secret that is not
-// read says so, until there is room.
+// At most 600 Secrets are watched by name. Namespaces that reference thousands must not crowd out a small one: "shop" gets all its 20,
+// and the two large namespaces share the other 580. Each Secret over the limit is reported as a fault until there is room again.
 func TestNamedSecretsAreSharedOut(t *testing.T) {
 	changes := 0
 	n := &named{log: slog.New(slog.DiscardHandler), tables: newTables(), changed: func() { changes++ }}
@@ -74,6 +75,7 @@ func TestNamedSecretsAreSharedOut(t *testing.T) {
 			n.wanted = append(n.wanted, snapshot.Key{Namespace: namespace, Name: fmt.Sprintf("s%04d", i)})
 		}
 	}
+	// applyLimit returns the numbers of watched Secrets and of faults, by namespace.
 	look := func() (map[string]int, map[string]int) {
 		watched, left := n.toWatch(n.wanted)
 		n.markLeftOut(left)
@@ -90,15 +92,15 @@ func TestNamedSecretsAreSharedOut(t *testing.T) {
 	name("aab", 3000)
 	name("shop", 20)
 	if read, told := look(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || told["shop"] != 0 || told["aaa"] != 2710 {
-		t.Errorf("read %v, told %v", read, told)
+		t.Errorf("read %v, faults %v", read, told)
 	}
 	n.wanted = nil
 	name("aaa", 500)
 	if read, told := look(); read["aaa"] != 500 || len(told) != 0 {
-		t.Errorf("with enough for all: read %v, told %v", read, told)
+		t.Errorf("with enough for all: read %v, faults %v", read, told)
 	}
 	look()
 	if changes != 2 {
-		t.Errorf("%d changes were told, want 2", changes)
+		t.Errorf("%d changes were signaled, want 2", changes)
 	}
 }

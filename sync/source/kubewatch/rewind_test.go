@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// listed is the cache.DoneChecker of a list that is complete.
+// alreadySynced is a cache.DoneChecker for an informer whose initial list is complete.
 type listed struct{}
 
 func (listed) Name() string { return "list" }
@@ -21,18 +21,20 @@ func (listed) Done() <-chan struct{} {
 	return done
 }
 
+// After a connection failure, detectRewind compares the informer's last resourceVersion with the API server's. A lower version means
+// that etcd was restored, and must request a new session with the reason rewind. Otherwise only a long outage requests one.
 func TestLookBack(t *testing.T) {
 	forbidden := apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil)
 	const nothing = renewal(-1)
 	for _, c := range []struct {
 		name      string
 		seen, now string
-		err       error
+		err       error // the error from fetching the server's version
 		outage    bool
-		found     bool
+		found     bool // whether the check completes, and so need not be repeated
 		want      renewal
 	}{
-		{"a moment's break", "10", "12", nil, false, true, nothing},
+		{"a short interruption", "10", "12", nil, false, true, nothing},
 		{"nothing new", "10", "10", nil, false, true, nothing},
 		{"an outage", "10", "12", nil, true, true, reconnect},
 		{"an older state", "10", "9", nil, false, true, rewind},
@@ -49,7 +51,7 @@ func TestLookBack(t *testing.T) {
 			now:     func(context.Context) (string, error) { return c.now, c.err },
 		}}}
 		if found := s.detectRewind(t.Context(), c.outage); found != c.found {
-			t.Errorf("%s: found out: %v", c.name, found)
+			t.Errorf("%s: detectRewind returned %v", c.name, found)
 		}
 		got := nothing
 		select {

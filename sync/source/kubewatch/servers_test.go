@@ -10,6 +10,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
+// The list of API servers for failover must survive a restart, keep servers that are temporarily down, and stay bounded. It may only
+// be used with a kubeconfig for the same cluster that verifies the server's certificate.
 func TestKnownServers(t *testing.T) {
 	const cluster = "https://192.0.2.1:6443"
 	server := func(last int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("192.0.2.%d:6443", last)) }

@@ -11,7 +11,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// The samples were written by the binaries of the releases, and must never be regenerated.
+// The daemon saves Gateway API objects on disk, and must be able to read them after an upgrade. The sample files were written by the
+// binaries of earlier releases, and must never be regenerated. The table gives the API server URL that each sample was saved for.
 func TestTheStoresOfReleasesAreRead(t *testing.T) {
 	for release, server := range map[string]string{
 		"0.2":               "https://127.0.0.1:44413",
@@ -22,6 +23,7 @@ func TestTheStoresOfReleasesAreRead(t *testing.T) {
 	}
 }
 
+// samples.Decode fails the test if the current types would drop a field of the file.
 func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	const stateDir = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/"
 	samples.Decode[storedServers](t, samples.File(t, stateDir+"api-servers.json"))

@@ -1,6 +1,8 @@
-// Package lastgood stores the last good versions of objects across a restart of the daemon; gateway/compose holds them while it runs. The loop
-// hands them over after a pass, and a goroutine of daemon writes the file. It has the private keys for TLS to backends, and only its
-// mode protects it.
+// Package lastgood saves the last good versions of objects across a restart of the daemon. When an edit makes an object invalid,
+// headgate keeps serving the previous version. The reconcile loop passes these versions to a Store, which writes them in the
+// background.
+//
+// The file contains the private keys for TLS to backends, and is protected only by its file mode.
 package lastgood
 
 import (
@@ -13,16 +15,16 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Keeper writes the newest versions that it was given.
+// Store writes the last good versions to a file.
 type Keeper struct {
 	path string
 	log  *slog.Logger
-	// newest has capacity 1. A newer value replaces a waiting one.
+	// pending holds the next value to write. It has capacity 1, and a newer value replaces a waiting one.
 	newest chan compose.Kept
-	last   compose.Kept // belongs to the goroutine that calls Keep
+	last   compose.Kept // the value that was loaded or queued last; used only by the goroutine that calls Keep
 }
 
-// New makes a Keeper of the file; its folder exists. A nil log discards.
+// New returns a Store for a file whose folder must exist. log may be nil.
 func New(path string, log *slog.Logger) *Keeper {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -30,8 +32,7 @@ func New(path string, log *slog.Logger) *Keeper {
 	return &Keeper{path: path, log: log, newest: make(chan compose.Kept, 1)}
 }
 
-// Load reads what was kept. A file that cannot be read is set aside, reported, and counts as none: it only matters for
-// objects that are broken.
+// Load reads the saved versions. A damaged file is renamed, logged and treated as empty. That affects only objects that are invalid now.
 func (k *Keeper) Load() compose.Kept {
 	kept, err := statefile.Load(k.path, parse)
 	if err != nil {
@@ -41,7 +42,7 @@ func (k *Keeper) Load() compose.Kept {
 	return kept
 }
 
-// Read gives what a Keeper wrote to the file, and changes nothing. No file means none.
+// Read is like Load, but never modifies the file. A missing file counts as empty.
 func Read(path string) (compose.Kept, error) { return statefile.Read(path, parse) }
 
 func parse(text []byte) (compose.Kept, error) {
@@ -58,26 +59,24 @@ func parse(text []byte) (compose.Kept, error) {
 	return kept, err
 }
 
-// without leaves nulls out.
 func without[T any](list []*T) []*T {
 	return slices.DeleteFunc(list, func(v *T) bool { return v == nil })
 }
 
-// Keep hands over what is to be kept. It never blocks and does nothing when that is the same as last time. Only one goroutine
-// may call it.
+// Keep queues the versions for writing, unless they are unchanged. It never blocks. Only one goroutine may call it.
 func (k *Keeper) Keep(kept compose.Kept) {
 	if k.last.Equal(kept) {
 		return
 	}
 	k.last = kept
 	select {
-	case <-k.newest: // nobody needs that one any more
+	case <-k.newest: // Discard an outdated value that has not been written yet.
 	default:
 	}
 	k.newest <- kept
 }
 
-// Run writes until ctx ends, and what waits then. A file that cannot be written is reported once for each change.
+// Run writes queued values until ctx ends, and then flushes any pending value. A failed write is logged and not retried.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		select {

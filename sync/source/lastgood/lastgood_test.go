@@ -33,7 +33,7 @@ func ingress(name string) *snapshot.Ingress {
 	}
 }
 
-// keep runs a Keeper over all of them.
+// save queues the values in order in a new Store, and flushes it.
 func keep(t *testing.T, path string, all ...compose.Kept) {
 	t.Helper()
 	k := New(path, nil)
@@ -47,7 +47,8 @@ func keep(t *testing.T, path string, all ...compose.Kept) {
 	}
 }
 
-// some is something of each kind.
+// sampleVersions returns last good versions of Ingresses, a Service and a Secret. headgate serves such versions while the current
+// objects are invalid.
 func some() compose.Kept {
 	key := snapshot.Key{Namespace: "shop", Name: "peers"}
 	return compose.Kept{
@@ -72,8 +73,9 @@ func TestKeptOverARestart(t *testing.T) {
 		t.Errorf("read again (-want +got):\n%s", diff)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o007 != 0 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("the file must not be accessible to other users: mode %v, %v", info.Mode(), err)
 	}
+	// The private key "k" would be printed as 0x6b or 107.
 	if text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0]); strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
 		t.Errorf("a key is printed: %s", text)
 	}
@@ -85,11 +87,11 @@ func TestTheSameIsNotWrittenAgain(t *testing.T) {
 	k := New(path, nil)
 	k.Keep(k.Load())
 	if len(k.newest) != 0 {
-		t.Error("what was loaded is to be written")
+		t.Error("a write was queued although nothing has changed since Load")
 	}
 	k.Keep(compose.Kept{})
 	if len(k.newest) != 1 {
-		t.Error("the end of the last good versions is not written")
+		t.Error("no write was queued after the versions were cleared")
 	}
 }
 
@@ -138,7 +140,7 @@ func FuzzLoad(f *testing.F) {
 			t.Fatal(err)
 		}
 		kept := New(path, nil).Load()
-		compose.New(compose.Options{}).Remember(kept) // it comes to terms with anything
+		compose.New(compose.Options{}).Remember(kept) // This must not panic, whatever was loaded.
 		for _, i := range kept.Ingresses {
 			if i == nil {
 				t.Error("a nil Ingress")

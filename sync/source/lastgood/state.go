@@ -10,20 +10,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Log is the pushed state on disk; *statelog.Log is.
+// Log is the state log: the on-disk copy of the configuration that the daemon has pushed to nginx. *statelog.Log implements it.
 type Log interface {
+	// Held returns the current entries. pointers maps each entry's key to the hash of its content, which Body fetches.
 	Held() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
 }
 
-// State is what the state log holds when the daemon starts. It is served until a source has been read completely.
+// State summarizes the state log at startup. nginx serves this state until the daemon has read the cluster or the manifests completely.
 type State struct {
 	luastate.Held
-	// Pushed is when it was written last; zero where there was none.
+	// Pushed is when the log was last written, or zero if there is no log.
 	Pushed time.Time
 }
 
-// Written says when the state log at path was written last. It is asked before the log is opened, which may write.
+// LastWritten returns the modification time of the state log at path, or zero. Call it before opening the log, which may write to it.
 func Written(path string) time.Time {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -32,17 +33,17 @@ func Written(path string) time.Time {
 	return info.ModTime()
 }
 
-// ReadState sums up a state log. An error reports on a part that could not be read; the rest is there.
+// ReadState summarizes a state log. If part of the log cannot be read, it returns the rest together with an error.
 func ReadState(log Log, written time.Time) (State, error) {
 	pointers, _ := log.Held()
 	held, err := luastate.Sum(pointers, log.Body)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = nil // replaced since: there is a newer state now
+		err = nil // The entry has been replaced by a newer push in the meantime.
 	}
 	return State{Held: held, Pushed: written}, err
 }
 
-// Served are the Ingresses whose routes the state holds; never nil.
+// Served returns the Ingresses that have routes in the state. The result is never nil.
 func (s State) Served() []snapshot.Key {
 	keys := make([]snapshot.Key, len(s.Ingresses))
 	for i, owner := range s.Ingresses {

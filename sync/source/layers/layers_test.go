@@ -16,12 +16,13 @@ type fakeSource struct {
 
 func (f *fakeSource) Snapshot() (*snapshot.Snapshot, bool) { return f.current, !f.loading }
 
-// fakeLayer appends its text to the faults of a snapshot, which shows the order of the layers.
+// fakeLayer appends its text to a snapshot's list of faults. The tests use that list only as a trace: "ab" means that the layer "a"
+// was applied first, and then the layer "b".
 type fakeLayer struct {
 	*Notifier
 	text    string
 	loading bool
-	tracked int
+	tracked int // the number of calls to Track
 }
 
 func (f *fakeLayer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
@@ -44,7 +45,8 @@ func texts(s *snapshot.Snapshot) (all string) {
 	return all
 }
 
-// Run is not running here: `headgate status --wait` relies on a change being visible before its signal is forwarded.
+// The test deliberately does not start Stack.Run. Snapshot must show a change even before its signal has been forwarded, because
+// `headgate status --wait` relies on that.
 func TestOnlyChangedLayersAreAppliedAgain(t *testing.T) {
 	stack, source, lower, upper := newFakes()
 	first, _ := stack.Snapshot()

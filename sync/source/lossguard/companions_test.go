@@ -8,6 +8,8 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A companion is a NodePort copy of a Service that headgate creates, and may remove again, by itself. It must not add to the counts by
+// which the loss guard detects a mass deletion.
 func TestCompanionsAreNotCounted(t *testing.T) {
 	web := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}}
 	companion := snapshot.Meta{Key: snapshot.CompanionKey(web.Key)}

@@ -8,27 +8,26 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Fixed parameters.
 const (
-	// troubleLasts is how long a fault of the connection makes a loss doubtful. Its effects arrive with the lists that follow.
+	// faultWindow is how long after a connection fault a mass deletion is suspicious. The effects of a fault arrive with later lists.
 	troubleLasts = 30 * time.Second
-	// marksInWindow bounds how many former snapshots are kept to compare with.
+	// checkpointsPerWindow limits how many earlier snapshots are kept for comparison within Limits.Window.
 	marksInWindow = 5
 )
 
 // Limits define a mass deletion, and how long it is held back.
 type Limits struct {
-	// Share in percent (1–100) of what there was: more than that must be lost; 0 means 50.
+	// Share is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
 	Share int
-	// Minimum is how much must be lost at least; 0 means 10.
+	// Minimum is the smallest number of lost items that counts as a mass deletion. 0 means 10.
 	Minimum int
-	// Window is the time within which it is lost; 0 means 5 s.
+	// Window is the period over which deletions are added up. 0 means 5 s.
 	Window time.Duration
-	// Hold is for how long the old objects are held at most; 0 means 10 minutes. Addresses of pods are given to other pods.
+	// Hold limits how long deleted objects stay in service, because pod addresses get reused. 0 means 10 minutes.
 	Hold time.Duration
-	// Controllers make a GatewayClass ours.
+	// Controllers are the controller names of headgate's GatewayClasses.
 	Controllers []string
-	// Gateways are ours whatever their class is.
+	// Gateways are the Gateways that headgate serves regardless of their class.
 	Gateways []snapshot.Key
 	// Class names the Ingress class that is served even without its IngressClass.
 	Class string
@@ -51,7 +50,7 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// massive reports whether the loss is large enough to be doubted.
+// isMassDeletion reports whether any count has dropped by at least Minimum and by more than Share.
 func (l Limits) massive(before, now Sizes) bool {
 	return before.each(now, func(before, now int) bool {
 		lost := before - now
@@ -59,20 +58,21 @@ func (l Limits) massive(before, now Sizes) bool {
 	})
 }
 
-// Signs describe the state of a source.
+// SourceHealth describes how far a source of snapshots, such as a cluster, can currently be trusted.
 type Signs struct {
-	// Healthy reports that it can be read.
+	// Healthy is true if the source can be read.
 	Healthy bool
-	// Trouble is the time of the connection's last fault, or zero. What describes it.
+	// LastFault is the time of the last connection fault, or zero. FaultReason describes that fault.
 	Trouble time.Time
 	What    string
-	// Elsewhere reports that the snapshot comes from another machine, which makes a first reading doubtful by itself.
+	// IsRemote is true for a cluster, and false for local files. A loss in a remote source's first snapshot is suspicious even without a
+	// fault.
 	Elsewhere bool
-	// Listed is when the reading began that the snapshot comes from: all of it was read after that.
+	// Listed is when the source last began a full listing. Everything in the snapshot was read after that time.
 	Listed time.Time
 }
 
-// troubled reports whether a loss at this time is doubtful, and why.
+// isUnstable reports whether the source is unreadable or has had a recent fault, and gives the reason.
 func (s Signs) troubled(now time.Time) (bool, string) {
 	if !s.Healthy {
 		return true, "the source cannot be read"
@@ -80,13 +80,12 @@ func (s Signs) troubled(now time.Time) (bool, string) {
 	return !s.Trouble.IsZero() && now.Sub(s.Trouble) < troubleLasts, s.What
 }
 
-// calm reports that there has been no fault for a while.
 func (s Signs) calm(now time.Time) bool {
 	troubled, _ := s.troubled(now)
 	return !troubled
 }
 
-// confirms reports whether the source was read completely and without faults after last.
+// confirmsLoss reports whether the source has been listed again since lostAt, with no fault shortly before that listing or after it.
 func (s Signs) confirms(now, last time.Time) bool {
 	return s.calm(now) && s.Listed.After(last) && s.Listed.Sub(s.Trouble) >= troubleLasts
 }
@@ -94,7 +93,7 @@ func (s Signs) confirms(now, last time.Time) bool {
 // Ending is why held objects were released.
 type Ending string
 
-// The endings.
+// The reasons, as they appear in the log.
 const (
 	CameBack  Ending = "they came back"
 	Confirmed Ending = "a complete reading of the source, in good order, confirms that they are gone"
@@ -102,37 +101,39 @@ const (
 	TimeOver  Ending = "the time to hold them is over"
 )
 
-// Filter decides which of a source's losses are passed on. It is a state machine without clock or I/O, and not safe for concurrent use.
+// Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a
+// connection fault, the filter holds the deleted objects: it adds them back to each snapshot until they are released.
+// It is a state machine without a clock or I/O, and is not safe for concurrent use.
 type Filter struct {
 	limits Limits
 
 	raw, served       counter
-	latest            *snapshot.Snapshot // what the source gave last
-	in, out           *snapshot.Snapshot // out was made of in
-	marks             []mark             // of what was passed on, the oldest first
-	withheld          time.Time
-	remembered        Sizes
+	latest            *snapshot.Snapshot // the source's most recent snapshot
+	in, out           *snapshot.Snapshot // out is the served snapshot, built from in; in is nil if out must be rebuilt
+	marks             []mark             // recent outputs, oldest first
+	withheld          time.Time          // when the whole first snapshot was withheld, or zero
+	remembered        Sizes              // the counts that the previous process served
 	why               string
 	lastEnding        Ending
 	kinds             []kept
-	now, before, kept Sizes // what the source has; what it had; what is passed on
+	now, before, kept Sizes
 }
 
-// mark is a previous output, to compare with.
+// checkpoint is an earlier output of the filter, against which losses are measured.
 type mark struct {
 	at    time.Time
-	until time.Time // when something else was passed on; zero: it still is
+	until time.Time // when the output was replaced, or zero if it is still current
 	out   *snapshot.Snapshot
 	sizes Sizes
 }
 
-// NewFilter makes a filter. remembered is what the previous process served, or the zero value. A first snapshot that is far smaller is
-// withheld completely.
+// NewFilter returns a filter. remembered holds the counts that the previous process served, if known. A suspicious first snapshot that
+// is far smaller is withheld completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
 	return &Filter{limits: limits.orDefaults(), remembered: remembered, kinds: keptOfEachKind()}
 }
 
-// SetLimits replaces the limits; what is held stays held, by the new ones.
+// SetLimits replaces the limits. Held objects stay held, under the new limits.
 func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 
 // Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each snapshot,
@@ -168,7 +169,8 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsho
 	return f.out
 }
 
-// first judges the first snapshot of this process, with nothing but numbers to compare with.
+// passFirst decides whether to serve the first snapshot of this process. Only the counts of the previous process are known, not its
+// objects, so the snapshot is either served or withheld as a whole.
 func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
 	troubled, why := signs.troubled(now)
 	if !troubled && signs.Elsewhere {
@@ -199,7 +201,7 @@ func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsh
 	return s
 }
 
-// hold begins to hold what is lost since the oldest mark of the window, and reports whether that is anything.
+// holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	before := f.holding()
 	for _, m := range append(slices.Clip(f.marks), mark{out: f.out}) {
@@ -219,8 +221,8 @@ func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	return true
 }
 
-// release releases the objects that came back, were confirmed to be gone, or were held long enough. It reports whether one of them is really
-// gone.
+// release stops holding objects that came back, were confirmed as deleted, or have been held for too long. It reports whether it
+// released any object that did not come back.
 func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool {
 	if f.holding() == 0 {
 		return false
@@ -249,7 +251,7 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool 
 	return over > 0
 }
 
-// Accept lets go of everything that is held. The next Pass serves what the source has.
+// Accept releases all held objects. The next Pass serves the source's snapshot unchanged.
 func (f *Filter) Accept() {
 	if !f.Holding() {
 		return
@@ -261,7 +263,7 @@ func (f *Filter) Accept() {
 	f.remembered = Sizes{}
 	f.marks, f.in = nil, nil
 	f.lastEnding = Accepted
-	if f.out != nil { // what is lost from here on is measured against what there is
+	if f.out != nil { // Measure future losses against the accepted state.
 		f.out = f.over(f.latest)
 		f.kept = f.served.measure(f.out)
 	}
@@ -279,12 +281,12 @@ func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return &out
 }
 
-// forget drops the marks from before the window.
+// dropOldCheckpoints removes the checkpoints that were replaced before the window began.
 func (f *Filter) forget(now time.Time) {
 	f.marks = slices.DeleteFunc(f.marks, func(m mark) bool { return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window })
 }
 
-// note remembers what is passed on, at most marksInWindow times a window.
+// addCheckpoint records the current output, at most checkpointsPerWindow times per window.
 func (f *Filter) note(now time.Time) {
 	if n := len(f.marks); n > 0 {
 		last := &f.marks[n-1]
@@ -302,7 +304,7 @@ func (f *Filter) note(now time.Time) {
 	f.marks = append(f.marks, mark{at: now, out: f.out, sizes: f.kept})
 }
 
-// base is the most that there was within the window.
+// peakSizes returns the highest counts that were served within the window.
 func (f *Filter) base() Sizes {
 	most := f.kept
 	for _, m := range f.marks {
@@ -322,7 +324,7 @@ func (f *Filter) holding() int {
 // Holding reports whether something is held, or the whole snapshot is withheld.
 func (f *Filter) Holding() bool { return f.holding() > 0 || !f.withheld.IsZero() }
 
-// times are when the first and the last of the held objects was lost.
+// lossTimes returns when the first and the last of the held objects were lost.
 func (f *Filter) times() (first, last time.Time) {
 	if !f.withheld.IsZero() {
 		return f.withheld, f.withheld
@@ -333,20 +335,20 @@ func (f *Filter) times() (first, last time.Time) {
 	return first, last
 }
 
-// Report says what is held.
+// Report describes the current hold.
 type Report struct {
-	// Since is when the first of the held objects was lost, and Until when the last is let go at the latest; zero: nothing
-	// is held.
+	// Since is when the first held object was lost, and Until is when the last one will be released at the latest. Both are zero if
+	// nothing is held.
 	Since, Until time.Time
 	// Withheld reports that no snapshot has been passed on since the start.
 	Withheld bool
-	// Why says what makes the loss doubtful.
+	// Why is the reason why the loss is suspicious.
 	Why string
-	// Before is what there was, Now what the source has.
+	// Before holds the counts before the loss, and Now the source's current counts.
 	Before, Now Sizes
 }
 
-// Held is how much of Before is not in Now.
+// Held returns by how much each count has dropped, or zero if nothing is held.
 func (r Report) Held() Sizes {
 	if r.Since.IsZero() {
 		return Sizes{}
@@ -359,7 +361,7 @@ func (r Report) String() string {
 	return fmt.Sprintf("the source had %s and has %s now, which may not be true: %s", r.Before, r.Now, r.Why)
 }
 
-// Report says what is held at this moment.
+// Report describes the current hold, if any.
 func (f *Filter) Report() Report {
 	if !f.Holding() {
 		return Report{Now: f.now}
@@ -371,7 +373,7 @@ func (f *Filter) Report() Report {
 	}
 }
 
-// Passed returns the sizes of what is served, to be stored for the next process. ok is false until this process has served a snapshot.
+// ServedSizes returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
 func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.kept, f.out != nil }
 
 // LastEnding says why the last hold ended.

@@ -15,7 +15,7 @@ import (
 	"headgate/internal/sorted"
 )
 
-// cluster makes snapshots as sources do: what did not change keeps its pointer.
+// fakeCluster builds snapshots as a real source does: unchanged objects keep their pointers.
 type cluster struct {
 	ingresses map[snapshot.Key]*snapshot.Ingress
 	classes   map[snapshot.Key]*snapshot.IngressClass
@@ -23,7 +23,7 @@ type cluster struct {
 	slices    map[snapshot.Key]*snapshot.EndpointSlice
 }
 
-// newCluster has n Ingresses of one path, each with a Service and a slice of two endpoints.
+// newCluster returns a cluster with n apps, numbered from 0. Each app has an Ingress with one path, a Service, and two endpoints.
 func newCluster(n int) *cluster {
 	c := &cluster{
 		map[snapshot.Key]*snapshot.Ingress{}, map[snapshot.Key]*snapshot.IngressClass{},
@@ -61,6 +61,7 @@ func (c *cluster) endpoints(i, n int) {
 	c.slices[key(i)] = slice
 }
 
+// removeApps deletes the apps in the range [from, to).
 func (c *cluster) remove(from, to int) {
 	for i := from; i < to; i++ {
 		delete(c.ingresses, key(i))
@@ -84,7 +85,7 @@ func (c *cluster) snapshot() *snapshot.Snapshot {
 	}
 }
 
-// scene is a filter over a cluster, with a clock and signs that the test sets.
+// scenario runs a Filter on a fake cluster. The test controls the clock and the health of the connection.
 type scene struct {
 	t *testing.T
 	*cluster
@@ -107,6 +108,7 @@ func (s *scene) pass() *snapshot.Snapshot { return s.filter.Pass(s.now, s.snapsh
 func (s *scene) after(d time.Duration)    { s.now = s.now.Add(d) }
 func (s *scene) trouble()                 { s.signs.Trouble, s.signs.What = s.now, "a watch broke off" }
 
+// expectServed passes the cluster's snapshot through the filter, and checks the numbers of routes and endpoints in the output.
 func (s *scene) serves(routes, endpoints int) {
 	s.t.Helper()
 	out := s.pass()
@@ -119,12 +121,14 @@ func (s *scene) serves(routes, endpoints int) {
 	}
 }
 
+// The filter must hold deleted objects, that is, keep serving them, only if a mass deletion happens near a connection fault
+// ("trouble"). By default, a mass deletion removes more than half of a count, and at least 10, within 5 seconds.
 func TestLosses(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		trouble time.Duration // before the loss
-		never   bool          // no trouble
-		from    int
+		trouble time.Duration // the time from the fault to the deletion
+		never   bool
+		from    int // the range of apps to delete, out of 40
 		to      int
 		held    bool
 	}{
@@ -150,7 +154,7 @@ func TestLosses(t *testing.T) {
 			} else {
 				s.serves(left, 2*left)
 				if s.filter.Holding() {
-					t.Error("it says that something is held")
+					t.Error("the filter holds objects, want none")
 				}
 			}
 		})
@@ -185,7 +189,7 @@ func TestLosses(t *testing.T) {
 			s.pass()
 			s.after(2 * time.Second)
 		}
-		// Within 5 s never more than six endpoints are lost.
+		// At most six endpoints are lost within any 5 s, which is below the minimum.
 		if got := len(s.pass().Ingresses); got != 0 {
 			t.Errorf("%d are served", got)
 		}
@@ -229,7 +233,7 @@ func TestLosses(t *testing.T) {
 		}
 		s.serves(40, 80)
 		if s.filter.Holding() {
-			t.Error("held")
+			t.Error("the filter holds objects although the counts have not dropped")
 		}
 	})
 }
@@ -247,19 +251,19 @@ func TestWhatIsNewIsServedWhileTheRestIsHeld(t *testing.T) {
 	if got := s.filter.Report().Held().Routes; got != 28 {
 		t.Errorf("%d held", got)
 	}
-	s.remove(36, 40) // while the trouble lasts, what follows is held, too
+	s.remove(36, 40) // The fault is still recent, so these deletions are held too.
 	s.serves(41, 85)
 	s.after(time.Hour)
 	s.signs.Listed = s.now.Add(-time.Minute)
-	s.serves(8, 2*8+3)
+	s.serves(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
 
-// TestWhatWentLongAgoStaysAway: a hold brings back what went within its window, and nothing older, however quickly that
-// had gone behind another change.
+// A hold must restore only the objects that were deleted within the window. App 20 was deleted an hour earlier, and must stay deleted
+// no matter how briefly it existed.
 func TestWhatWentLongAgoStaysAway(t *testing.T) {
 	for _, quick := range []time.Duration{time.Millisecond, 2 * time.Second} {
 		s := newScene(t, 20)
-		s.after(2 * time.Second) // so that it is remembered
+		s.after(2 * time.Second) // Wait, so that the next change gets its own checkpoint.
 		s.add(20)
 		s.serves(21, 42)
 		s.after(quick)
@@ -298,7 +302,7 @@ func TestEndings(t *testing.T) {
 		s := hold(t, 40)
 		for range 599 {
 			s.after(time.Second)
-			s.trouble() // all the time
+			s.trouble() // The faults continue throughout the 10 minutes.
 			s.serves(40, 80)
 		}
 		s.after(time.Second)
@@ -307,7 +311,7 @@ func TestEndings(t *testing.T) {
 		ended(t, s, TimeOver)
 		s.after(time.Second)
 		s.trouble()
-		s.serves(0, 0) // and is not held again
+		s.serves(0, 0) // The released objects must not be held again.
 	})
 	t.Run("accepted", func(t *testing.T) {
 		s := hold(t, 40)
@@ -319,7 +323,7 @@ func TestEndings(t *testing.T) {
 	t.Run("confirmed by a complete reading in good order", func(t *testing.T) {
 		s := hold(t, 30)
 		s.after(troubleLasts + time.Second)
-		s.serves(40, 80) // that it is quiet is not a confirmation
+		s.serves(40, 80) // A stable connection alone does not confirm the loss; a fresh listing does.
 		s.signs.Listed = s.now
 		s.serves(10, 20)
 		ended(t, s, Confirmed)
@@ -350,6 +354,7 @@ func TestEndings(t *testing.T) {
 	})
 }
 
+// The previous process served 40 apps. A suspicious first snapshot with far fewer must be withheld as a whole.
 func TestStart(t *testing.T) {
 	start := func(t *testing.T, left int) *scene {
 		s := &scene{t: t, cluster: newCluster(left), now: time.Unix(10_000, 0)}
@@ -413,8 +418,11 @@ func TestStart(t *testing.T) {
 	})
 }
 
-// TestAnyHistory: whatever happens, the counts are those from scratch; what the source has is served in its newest form or in an older one
-// that had more; nothing is served that was not there at most Hold ago; without trouble the output is the input.
+// After any random sequence of changes and faults, these invariants must hold:
+//   - The incremental counts equal a count from scratch.
+//   - Each EndpointSlice of the source is served in its current version, or in an older one with more endpoints.
+//   - No deleted Ingress is served for much longer than Limits.Hold.
+//   - If nothing is held, the output is the input.
 func TestAnyHistory(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		c := newCluster(30)
@@ -464,7 +472,7 @@ func TestAnyHistory(t *testing.T) {
 				}
 			}
 			for _, i := range out.Ingresses {
-				// A step is up to 20 s, and what went within the window before a hold is held with the rest.
+				// Allow for one step of up to 20 s, and for deletions in the window before the hold began.
 				if gone := now.Sub(lastSeen[i]); gone > time.Minute+20*time.Second+f.limits.Window {
 					r.Fatalf("%s is served %s after it was gone", i.Key, gone)
 				}
@@ -473,7 +481,7 @@ func TestAnyHistory(t *testing.T) {
 				r.Fatal("nothing is held, and yet something else is served")
 			}
 			if again := f.Pass(now, s, signs); again != out {
-				r.Fatal("the same once more gives something else")
+				r.Fatal("passing the same snapshot again gives a different result")
 			}
 		}
 	})
@@ -492,6 +500,7 @@ func TestLoadBalancersCountByThemselves(t *testing.T) {
 	}
 }
 
+// Losing headgate's GatewayClass would disable all 20 routes, so the class must be held. Another controller's class is not held.
 func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
 	class, gateway := &snapshot.GatewayClass{}, &snapshot.Gateway{}
 	class.Name, class.Spec.ControllerName, gateway.Spec.GatewayClassName = "edge", "example.org/ours", "edge"

@@ -1,9 +1,12 @@
-// Package lossguard holds back mass deletions that may be errors. If a source suddenly loses most of its endpoints or routes while its
-// connection has faults, the old objects stay in service, and that is reported. They are released when they come back, when a complete reading
-// confirms the loss, or when the administrator accepts it. After ten minutes they are released anyway, because pod addresses are reused. No
-// reading confirms a loss of everything. A loss without a fault is passed on at once.
+// Package lossguard holds back mass deletions that may be errors. If a source, such as a cluster, suddenly loses most of its endpoints
+// or routes while its connection has faults, the old objects stay in service and a warning is logged. A loss without a fault takes
+// effect at once.
 //
-// The guard also tracks the age of the last good reading. The daemon puts it between the source and the layers (sync/source/layers).
+// The held objects are released when they come back, when a fresh listing confirms the loss, or when the administrator accepts it. A
+// listing cannot confirm the loss of all routes or all endpoints. After ten minutes the objects are released anyway, because pod
+// addresses are reused.
+//
+// The guard also tracks how long ago the source was last up to date. The daemon puts it between the source and sync/source/layers.
 package lossguard
 
 import (
@@ -20,17 +23,17 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// Config says what to guard. Everything without a note is required.
+// Config configures a Guard. Only the first two fields are required.
 type Config struct {
 	Source layers.Source
-	// Signs returns the state of the source. It is called often.
+	// Health returns the state of the source's connection. It is called often.
 	Signs func() Signs
-	// Relist asks the source to be read as a whole once more; nil: it does so by itself from time to time.
+	// Relist asks the source to list all objects again. It is nil for a source that does so periodically by itself.
 	Relist func()
 	Limits Limits
-	// MaxAge is the age of the last good reading above which the host is degraded; 0 allows any age.
+	// MaxAge is how long the source may be out of date before the host counts as degraded. 0 means no limit.
 	MaxAge time.Duration
-	// File remembers over a restart how much was served, so that a start during an outage cannot lose it; "" does not.
+	// File stores the counts of the served objects, so that a loss during a restart is noticed too. "" disables that.
 	File string
 	// Identity names the source. Stored sizes of another source are ignored.
 	Identity string
@@ -44,13 +47,13 @@ type Config struct {
 const (
 	// checkPeriod is the time between two checks without a change. They catch faults that are reported after a loss, and expired holds.
 	checkPeriod = time.Second
-	// relistPeriod is the time between two requests for another reading.
+	// relistPeriod is the minimum time between two calls of Config.Relist.
 	relistPeriod = time.Minute
 	// savePeriod bounds how often the file is written.
 	savePeriod = 10 * time.Second
-	// stampPeriod is how old the time in the file may get while nothing else changes.
+	// timestampPeriod is how often the file's timestamp is refreshed if nothing else changes.
 	stampPeriod = 10 * time.Minute
-	// growthPeriod bounds how often it is reported that a held loss grows.
+	// growthPeriod is the minimum time between two warnings that a held loss has grown.
 	growthPeriod = 10 * time.Second
 	fileMode     = 0o640
 )
@@ -59,20 +62,20 @@ const (
 type Guard struct {
 	config  Config
 	log     *slog.Logger
-	changed chan struct{} // capacity 1: a signal, not a queue
+	changed chan struct{} // has capacity 1, so that several changes merge into one signal
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	filter      *Filter
-	current     time.Time // when the source was last known to be current
-	seen        bool      // the source was complete
-	tooOld      bool      // reported
+	current     time.Time // when the source was last complete and healthy
+	seen        bool      // whether that has happened in this process
+	tooOld      bool      // MaxAge is exceeded, and that has been logged
 	holds       uint64
 	relisted    time.Time
-	given       *snapshot.Snapshot // what Snapshot returned last
+	given       *snapshot.Snapshot // the last result of Snapshot
 	loggedSizes Sizes              // the held amount that was last logged
 	toldAt      time.Time
 
-	// These belong to Run.
+	// Only Run's goroutine uses these fields.
 	saved      record
 	savedAt    time.Time
 	saveFailed bool // the failure to save has been logged
@@ -85,7 +88,7 @@ type record struct {
 	Sizes  Sizes     `json:"sizes"`
 }
 
-// New makes a guard; it starts nothing. A file that cannot be used is reported, and nothing is remembered.
+// New returns a guard; call Run to start it. If Config.File cannot be read, that is logged, and the guard starts without saved counts.
 func New(config Config) *Guard {
 	g := &Guard{config: config, log: config.Logger, changed: make(chan struct{}, 1), current: time.Now()}
 	if g.log == nil {
@@ -104,10 +107,10 @@ func New(config Config) *Guard {
 	return g
 }
 
-// Changed gets a value after Snapshot began to return something else.
+// Changed returns a channel that receives a value when the result of Snapshot may have changed.
 func (g *Guard) Changed() <-chan struct{} { return g.changed }
 
-// Snapshot is what is to be served. It is not complete while the source is not, or while its first snapshot is withheld.
+// Snapshot returns the snapshot to serve. The second result is false while the source is incomplete or its first snapshot is withheld.
 func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 	out, complete := g.pass(time.Now())
 	g.mu.Lock()
@@ -119,9 +122,9 @@ func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 	return out, complete
 }
 
-// pass judges the newest snapshot and says what is new about it.
+// filterLatest runs the source's newest snapshot through the filter, and logs any change of the hold.
 func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
-	g.mu.Lock() // before reading, so that the filter never gets an older snapshot after a newer one
+	g.mu.Lock() // Lock before reading the source, so that the filter never gets an older snapshot after a newer one.
 	defer g.mu.Unlock()
 	s, complete := g.config.Source.Snapshot()
 	signs := g.config.Signs()
@@ -150,7 +153,7 @@ func (g *Guard) followIdentity(s *snapshot.Snapshot) {
 	}
 }
 
-// logChanges logs what began, what grew and what ended.
+// logChanges logs when a hold begins, grows or ends.
 func (g *Guard) logChanges(now time.Time, before, after Report) {
 	switch {
 	case before.Since.IsZero() && !after.Since.IsZero():
@@ -169,10 +172,9 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	}
 }
 
-// renewed notes that the source is known to be current.
 func (g *Guard) renewed(now time.Time) { g.current, g.seen = now, true }
 
-// age reports a source that has not been current for too long.
+// checkAge logs when the source has been out of date for longer than MaxAge, and when it recovers.
 func (g *Guard) age(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
@@ -187,7 +189,7 @@ func (g *Guard) age(now time.Time) {
 	}
 }
 
-// Accept lets everything go that is held, and gives what that was; a zero Report when there was nothing.
+// Accept releases all held objects, and returns a description of the hold. The result is zero if nothing was held.
 func (g *Guard) Accept() Report {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -201,7 +203,7 @@ func (g *Guard) Accept() Report {
 	return before
 }
 
-// DoubtedListing returns the endpoints that the source lists now, if the guard serves something else. Otherwise they are nil.
+// DoubtedListing returns the endpoints that the source really lists while a hold is active, or nil if there is no hold.
 func (g *Guard) DoubtedListing() (Owners, Report) {
 	g.pass(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()
@@ -227,12 +229,12 @@ func (g *Guard) SetLimits(limits Limits, maxAge time.Duration) {
 	wakeup.Send(g.changed)
 }
 
-// Condition is what a Guard reports on itself.
+// Condition is the status of a Guard.
 type Condition struct {
 	Report
-	// Age is how old the last good reading of the source is; 0 while it is current.
+	// Age is how long the served state has been out of date, or 0 if it is current.
 	Age time.Duration
-	// MaxAge is that of Config, and TooOld reports that Age exceeds it.
+	// MaxAge is Config.MaxAge, and TooOld reports that the source has been out of date for longer.
 	MaxAge time.Duration
 	TooOld bool
 	// Holds counts how often something was held since the start.
@@ -278,7 +280,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 }
 
-// askAgain has the source read as a whole once more, when that could confirm a loss.
+// relistIfHolding requests a fresh listing to confirm a held loss, once the connection is stable.
 func (g *Guard) askAgain(now time.Time) {
 	if g.config.Relist == nil || !g.config.Signs().calm(now) {
 		return
@@ -300,7 +302,7 @@ func (g *Guard) lastGiven() *snapshot.Snapshot {
 	return g.given
 }
 
-// record gives what is to be remembered; ok is false while this process has served nothing.
+// currentRecord returns the data to save. ok is false until this process has served a snapshot.
 func (g *Guard) record() (r record, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -314,7 +316,7 @@ func (g *Guard) worthSaving() bool {
 	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= stampPeriod)
 }
 
-// save writes what is served into the file.
+// save writes the counts of the served objects to the file.
 func (g *Guard) save() {
 	next, ok := g.record()
 	if g.config.File == "" || !ok {

@@ -6,13 +6,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// held is one object that the source has lost, or of which it has lost a part, and that is served all the same.
+// heldObject is the last version of an object that was deleted, or shrank, in a suspicious mass deletion. It stays in service for now,
+// because the deletion may be an error of the API server.
 type held struct {
 	object snapshot.Object
 	since  time.Time
 }
 
-// kept are the held objects of one kind.
+// heldSet is the set of held objects of one kind.
 type kept struct {
 	kind snapshot.Kind
 	held map[snapshot.Key]held
@@ -26,7 +27,8 @@ func keptOfEachKind() []kept {
 	return all
 }
 
-// weight is how much an object counts. Most can only be lost as a whole.
+// weight returns the size of an object, to detect a partial loss: the paths of an Ingress, or the endpoints of an EndpointSlice. Other
+// objects can only be lost as a whole.
 func weight(o snapshot.Object) int {
 	switch o := o.(type) {
 	case *snapshot.Ingress:
@@ -38,7 +40,7 @@ func weight(o snapshot.Object) int {
 	}
 }
 
-// lose begins to hold what is in before and not, or smaller, in now.
+// holdLost starts holding each object of the earlier snapshot that is missing or smaller in the current one.
 func (k kept) lose(before, now *snapshot.Snapshot, at time.Time) {
 	k.kind.EachChange(before, now, func(key snapshot.Key, old, next snapshot.Object) {
 		if _, already := k.held[key]; already || old == nil {
@@ -50,7 +52,7 @@ func (k kept) lose(before, now *snapshot.Snapshot, at time.Time) {
 	})
 }
 
-// settle lets go of what came back, and of what was held long enough.
+// release stops holding the objects that are back at full size, and the objects for which keep returns false. It counts both groups.
 func (k kept) settle(now *snapshot.Snapshot, until func(since time.Time) bool) (back, over int) {
 	for key, h := range k.held {
 		switch found := k.kind.Find(now, key); {
@@ -65,7 +67,7 @@ func (k kept) settle(now *snapshot.Snapshot, until func(since time.Time) bool) (
 	return back, over
 }
 
-// addTo puts the held objects into a snapshot that is being made.
+// addTo adds the held objects to a snapshot under construction.
 func (k kept) addTo(s *snapshot.Snapshot) {
 	objects := make(map[snapshot.Key]snapshot.Object, len(k.held))
 	for key, h := range k.held {
@@ -74,7 +76,7 @@ func (k kept) addTo(s *snapshot.Snapshot) {
 	k.kind.Patch(s, objects)
 }
 
-// times widens [first, last] by when the objects began to be held.
+// extendTimeRange widens the range from first to last, so that it includes the time at which each object was lost.
 func (k kept) times(first, last *time.Time) {
 	for _, h := range k.held {
 		if first.IsZero() || h.since.Before(*first) {

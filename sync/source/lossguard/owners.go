@@ -8,7 +8,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Owner is a pod to which a listing gives an IP address and a port. Pod is "" if the EndpointSlice names none.
+// After a suspicious mass deletion, the loss guard holds the deleted endpoints, which means that it keeps sending traffic to them. But
+// their IP addresses may be given to other pods. This file detects that, by comparing with the EndpointSlices that the cluster lists now.
+
+// Owner is the pod behind an IP address and port. Pod is "" if the EndpointSlice names none.
 type Owner struct {
 	Service snapshot.Key
 	Pod     string
@@ -43,7 +46,7 @@ func addressesOf(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) iter
 	}
 }
 
-// givesToAnotherPod reports whether the listing has a held endpoint's address, but not for that endpoint's pod.
+// belongsToAnotherPod reports whether a held endpoint's address is now listed for other pods only.
 func (o Owners) givesToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) bool {
 	samePod := func(owner Owner) bool {
 		return owner.Service.Namespace == slice.Service.Namespace && owner.Pod == endpoint.Pod
@@ -56,13 +59,13 @@ func (o Owners) givesToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapsh
 	return false
 }
 
-// dropReassigned removes the held endpoints whose addresses other pods have got. They stay removed if those pods go away, too.
+// dropReassigned removes the held endpoints whose addresses now belong to other pods. They stay removed even if those pods disappear.
 func (k kept) dropReassigned(listing *snapshot.Snapshot) {
 	var owners Owners
 	for key, h := range k.held {
 		slice, isSlice := h.object.(*snapshot.EndpointSlice)
 		if !isSlice {
-			return
+			return // All objects in the set have the same kind.
 		}
 		if owners == nil {
 			owners = OwnersIn(listing)

@@ -8,22 +8,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Sizes count the objects that traffic depends on. They decide when a hold begins, which then covers every kind. Of the optional kinds only
-// those of Gateway API count, because they are stored. A role that forbids the others must not start a hold.
+// Sizes counts the objects that traffic depends on. If one of the counts drops sharply during a connection fault, the guard keeps
+// serving the deleted objects of every kind.
+// Among the kinds that RBAC may forbid, only Gateway API's are counted, because they are saved on disk. Losing access to the others
+// must not look like a mass deletion.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists or is the configured one, default backends included.
 	Routes int `json:"routes"`
-	// Endpoints are addresses that are ready, or that still serve while they end.
+	// Endpoints counts the addresses that are ready, or that are terminating but still serving.
 	Endpoints int `json:"endpoints"`
 	Services  int `json:"services"`
 	Secrets   int `json:"secrets"`
-	// LoadBalancers are those of Services that have this type.
+	// LoadBalancers counts the Services of the type LoadBalancer.
 	LoadBalancers int `json:"loadBalancers,omitempty"`
-	// GatewayRoutes are the routes of Gateway API, while a Gateway is ours.
+	// GatewayRoutes counts the Gateway API routes, provided that headgate serves at least one Gateway.
 	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
 }
 
-// String names what there is, for people.
+// String lists the counts that are not zero, as in "12 routes, 40 endpoints".
 func (s Sizes) String() string {
 	var parts []string
 	for _, p := range []struct {
@@ -40,6 +42,7 @@ func (s Sizes) String() string {
 	return strings.Join(parts, ", ")
 }
 
+// anyPair reports whether test is true for any pair of corresponding counts.
 func (s Sizes) each(o Sizes, visit func(a, b int) bool) bool {
 	return visit(s.Routes, o.Routes) || visit(s.Endpoints, o.Endpoints) || visit(s.Services, o.Services) || visit(s.Secrets, o.Secrets) ||
 		visit(s.LoadBalancers, o.LoadBalancers) || visit(s.GatewayRoutes, o.GatewayRoutes)
@@ -53,7 +56,7 @@ func (s Sizes) most(o Sizes) Sizes {
 	}
 }
 
-// minus gives how much more s has of each than o.
+// minus subtracts each count, stopping at zero.
 func (s Sizes) minus(o Sizes) Sizes {
 	return Sizes{
 		max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets),
@@ -61,12 +64,12 @@ func (s Sizes) minus(o Sizes) Sizes {
 	}
 }
 
-// emptied reports whether nothing is left of something that traffic needs.
+// isTotalLoss reports whether all Ingress routes, all endpoints or all Gateway routes are gone in now.
 func (s Sizes) emptied(now Sizes) bool {
 	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0) || (s.GatewayRoutes > 0 && now.GatewayRoutes == 0)
 }
 
-// measure counts a snapshot; what did not change since last is not counted again.
+// measure counts a snapshot incrementally, from its differences to the snapshot of the previous call.
 func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	if !slices.Equal(c.last.IngressClasses, s.IngressClasses) {
 		c.classes = map[string]struct{}{}
@@ -92,7 +95,7 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	return c.sizes
 }
 
-// counter caches the results of measure.
+// counter computes Sizes. It keeps the previous snapshot and result, and copies of the settings in Limits that affect the counts.
 type counter struct {
 	last        snapshot.Snapshot
 	classes     map[string]struct{}
@@ -102,7 +105,7 @@ type counter struct {
 	class       string
 }
 
-// setClass has the routes counted again if Limits.Class has changed.
+// setClass sets Limits.Class. If it has changed, the next measure counts all routes again.
 func (c *counter) setClass(name string) {
 	if c.class != name {
 		c.class = name
@@ -111,7 +114,8 @@ func (c *counter) setClass(name string) {
 	}
 }
 
-// gatewayRoutes is 0 without a Gateway of ours: to lose that, or its class, is to lose the routes.
+// gatewayRoutes counts the Gateway API routes. It returns 0 if headgate serves no Gateway, so that losing the Gateway or its class
+// counts as losing the routes.
 func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
 	isOurs := func(g *snapshot.Gateway) bool {
 		return slices.Contains(c.gateways, g.Key) || slices.ContainsFunc(s.GatewayClasses, func(class *snapshot.GatewayClass) bool {
@@ -149,8 +153,10 @@ func paths(in *snapshot.Ingress) int {
 	return n
 }
 
+// countEndpoints counts the usable addresses. It skips companions, the NodePort copies of Services that headgate creates, because they
+// repeat the original's endpoints.
 func endpoints(slice *snapshot.EndpointSlice) int {
-	if slice == nil || strings.HasPrefix(slice.Service.Name, snapshot.CompanionPrefix) { // a companion repeats its Service's endpoints
+	if slice == nil || strings.HasPrefix(slice.Service.Name, snapshot.CompanionPrefix) {
 		return 0
 	}
 	n := 0
@@ -162,7 +168,7 @@ func endpoints(slice *snapshot.EndpointSlice) int {
 	return n
 }
 
-// services leaves companions out, because headgate itself may remove all of them at once.
+// countService returns 1 for a regular Service. Companions count as 0, because headgate itself may remove all of them at once.
 func services(s *snapshot.Service) int {
 	if s == nil || s.CompanionOf != "" {
 		return 0
