@@ -22,7 +22,8 @@ func hmacOf(key, text string) []byte {
 	return sum.Sum(nil)
 }
 
-// webhookSigners give the headers of a webhook in each style.
+// webhookSigners returns, by provider style, the headers that sign a webhook with HMAC-SHA256. Where a style allows several
+// signatures, the header also has invalid ones, which the gateway must skip.
 var webhookSigners = map[string]func(secret, body string, at time.Time) []string{
 	"github": func(secret, body string, _ time.Time) []string {
 		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
@@ -37,12 +38,13 @@ var webhookSigners = map[string]func(secret, body string, at time.Time) []string
 	},
 }
 
-// digestOfBody lets the client see which body has arrived.
+// respondWithBodyDigest responds with the SHA-256 of the request body, so that a test can check that the body arrived intact.
 func digestOfBody(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	_, _ = fmt.Fprintf(w, "%x", sha256.Sum256(body))
 }
 
+// A webhook must be signed with the current or the previous secret. A changed body, and a repeated or malformed signature, get 401.
 func TestSignedWebhooks(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -69,6 +71,7 @@ func TestSignedWebhooks(t *testing.T) {
 		for _, wrong := range []string{"", "sha256=", "t=,v1=", "v1,", value[:len(value)-12]} {
 			s.expect(send("{}", append([]string{name + ": " + wrong}, right[1:]...)...), "401")
 		}
+		// The timestamp must be close to the current time. GitHub's signatures have none.
 		for _, off := range []time.Duration{-time.Hour, time.Hour} {
 			if style != "github" {
 				s.expect(send("{}", sign(signingSecret, "{}", time.Now().Add(off))...), "401")
@@ -77,6 +80,7 @@ func TestSignedWebhooks(t *testing.T) {
 	}
 }
 
+// Changing the last byte must invalidate the signature, for small and large bodies, with or without Content-Length and buffering.
 func TestTheSignatureCoversAnyBody(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -90,11 +94,11 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 
 	for _, url := range []string{"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/"} {
 		s.await(get(url), "401")
-		for _, size := range []int{100, 2<<20 + 100} { // in memory, and in a file that is read in two turns
+		for _, size := range []int{100, 2<<20 + 100} { // the large body is buffered on disk and hashed in two steps
 			body := strings.Repeat("0123456789", size/10)
 			signed := webhookSigners["github"](signingSecret, body, time.Time{})
 			for _, sent := range []string{body, body[:len(body)-1] + "x"} {
-				// A kept connection could be closed by the reload of another test.
+				// Avoid keep-alive, because a reload caused by another test could close the connection.
 				transport := s.transport("")
 				transport.DisableKeepAlives = true
 				for _, via := range []http.RoundTripper{transport, httpclient.WithoutLength(transport)} {

@@ -21,12 +21,14 @@ import (
 
 var sites atomic.Int32
 
-// site is the namespace of one test. It has the Service "web", an echo of that name.
+// site is the fixture of one test. It has its own Kubernetes namespace and hostnames, so that tests can share a daemon. Its methods
+// write manifests into the folder that the daemon watches, and send requests. Every site starts with an echo backend, the Service
+// "web".
 type site struct {
 	*daemon
 	t         *testing.T
 	namespace string
-	// host is that of its Ingresses, and routeHost that of its HTTPRoutes.
+	// host is the hostname of the site's Ingresses, and routeHost is the hostname of its HTTPRoutes.
 	host, routeHost string
 }
 
@@ -44,8 +46,8 @@ func (d *daemon) site(t *testing.T) *site {
 	return s
 }
 
-// apply writes or replaces one file, until the test ends. Objects get the site's namespace unless they have their own, and the
-// apiVersion of their kind. $NAMESPACE and $HOST are replaced.
+// apply creates or replaces a manifest file, and removes it when the test ends. It fills in a missing namespace or apiVersion, and
+// replaces $NAMESPACE and $HOST with the site's values.
 func (s *site) apply(file, manifests string) {
 	s.t.Helper()
 	versions := map[any]string{
@@ -68,7 +70,7 @@ func (s *site) apply(file, manifests string) {
 	s.write(file, all.String())
 }
 
-// write is apply for a text that stays as it is.
+// applyVerbatim is like apply, but writes the text unchanged, so the text may be invalid YAML.
 func (s *site) write(file, text string) {
 	s.t.Helper()
 	path := s.Path("manifests/" + s.namespace + "-" + file + ".yaml")
@@ -77,26 +79,26 @@ func (s *site) write(file, text string) {
 	s.t.Cleanup(func() { _ = os.Remove(path) })
 }
 
-// remove deletes a file of apply.
+// remove deletes a manifest file that apply has written, such as "policy-api".
 func (s *site) remove(file string) {
 	s.t.Helper()
 	s.Remove(s.namespace + "-" + file + ".yaml")
 	s.edits.Add(1)
 }
 
-// policy applies an EdgePolicy in the file "policy-NAME". spec is the inside of a flow mapping: "compress: true, except: […]".
+// applyPolicy applies an EdgePolicy, as the file "policy-<name>". spec holds YAML fields, such as "compress: true, cache: {}".
 func (s *site) policy(name, spec string) {
 	s.t.Helper()
 	s.apply("policy-"+name, "{kind: EdgePolicy, metadata: {name: "+name+"}, spec: {"+spec+"}}")
 }
 
-// secret applies a Secret in the file "secret-NAME". entries are keys and values in turns.
+// applySecret applies a Secret, as the file "secret-<name>". entries alternates keys and values.
 func (s *site) secret(name string, entries ...string) {
 	s.t.Helper()
 	s.apply("secret-"+name, "{kind: Secret, metadata: {name: "+name+"}, stringData: "+mapping(entries)+"}")
 }
 
-// configMap is like secret.
+// applyConfigMap applies a ConfigMap, as the file "configmap-<name>". entries alternates keys and values.
 func (s *site) configMap(name string, entries ...string) {
 	s.t.Helper()
 	s.apply("configmap-"+name, "{kind: ConfigMap, metadata: {name: "+name+"}, data: "+mapping(entries)+"}")
@@ -107,23 +109,24 @@ func mapping(entries []string) string {
 	for i := 0; i < len(entries); i += 2 {
 		all[entries[i]] = entries[i+1]
 	}
-	text, _ := json.Marshal(all) // texts always encode
+	text, _ := json.Marshal(all) // a map of strings cannot fail to encode
 	return string(text)
 }
 
-// ingress applies an Ingress of s.host in the file "ingress-NAME". It sends a prefix to "web", and names policies: "a, b" or "".
-// annotations are further names, without ingress-nginx's prefix, and their values in turns.
+// applyIngress routes a path prefix of s.host to "web", as the file "ingress-<name>". policies is a comma-separated list, or "".
+// annotations alternates names, without the ingress-nginx prefix, and values.
 func (s *site) ingress(name, path, policies string, annotations ...string) {
 	s.t.Helper()
 	all := []string{"headgate.io/policies", policies}
 	for i := 0; i < len(annotations); i += 2 {
 		all = append(all, "nginx.ingress.kubernetes.io/"+annotations[i], annotations[i+1])
 	}
-	s.apply("ingress-"+name, fmt.Sprintf(`{kind: Ingress, metadata: {name: %s, annotations: %s}, spec: {ingressClassName: headgate, rules: [{host: $HOST,
+	s.apply("ingress-"+name, fmt.Sprintf(`{kind: Ingress, metadata: {name: %s, annotations: %s},
+	    spec: {ingressClassName: headgate, rules: [{host: $HOST,
  http: {paths: [{path: %q, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, mapping(all), path))
 }
 
-// gateway applies the Gateway "edge", which serves s.routeHost over HTTP and names policies.
+// applyGateway applies the Gateway "edge", which serves s.routeHost over HTTP and references the given policies.
 func (s *site) gateway(policies string) {
 	s.t.Helper()
 	_, port, _ := net.SplitHostPort(s.HTTP)
@@ -131,14 +134,14 @@ func (s *site) gateway(policies string) {
  spec: {gatewayClassName: headgate, listeners: [{name: http, protocol: HTTP, port: %s, hostname: %s}]}}`, policies, port, s.routeHost))
 }
 
-// route applies an HTTPRoute of that Gateway in the file "route-NAME".
+// applyHTTPRoute attaches an HTTPRoute to the Gateway "edge", as the file "route-<name>".
 func (s *site) route(name, policies string, rules ...string) {
 	s.t.Helper()
 	s.apply("route-"+name, fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %s, annotations: {headgate.io/policies: %q}},
  spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [%s]}}`, name, policies, s.routeHost, strings.Join(rules, ", ")))
 }
 
-// rule sends a prefix to "web", with an ExtensionRef for each policy.
+// ruleWithPolicies returns an HTTPRoute rule that sends a path prefix to "web" and references the given policies.
 func rule(path string, policies ...string) string {
 	var filters []string
 	for _, name := range policies {
@@ -147,7 +150,7 @@ func rule(path string, policies ...string) string {
 	return fmt.Sprintf("{matches: [{path: {value: %q}}], filters: [%s], backendRefs: [{name: web, port: 80}]}", path, strings.Join(filters, ", "))
 }
 
-// backend serves port 80 of a Service, and replaces one of that name.
+// startBackend starts an HTTP server, and creates or replaces the named Service so that its port 80 leads there.
 func (s *site) backend(name string, handler http.Handler) *httptest.Server {
 	s.t.Helper()
 	server := httptest.NewServer(handler)
@@ -156,7 +159,7 @@ func (s *site) backend(name string, handler http.Handler) *httptest.Server {
 	return server
 }
 
-// get is a request with some headers.
+// get returns a GET request. Each header has the form "Name: value".
 func get(url string, header ...string) httpclient.Request {
 	return httpclient.Request{URL: url, Header: header}
 }
@@ -173,7 +176,7 @@ func (s *site) transport(from string) *http.Transport {
 	return client.Transport()
 }
 
-// send waits until the files that were written are served, and sends the request. A URL that is only a path means http://s.host.
+// send waits until the proxy serves all applied manifests, and then sends the request. A bare path is relative to http://<s.host>.
 func (s *site) send(r httpclient.Request) httpclient.Response {
 	s.settle()
 	if strings.HasPrefix(r.URL, "/") {
@@ -182,7 +185,8 @@ func (s *site) send(r httpclient.Request) httpclient.Response {
 	return s.httpClient().Do(s.t.Context(), r)
 }
 
-// await repeats a request until Response.String is as wanted. Use it for the first request after a change that may need a reload.
+// awaitResponse repeats a request until its result is want: the name of an echo backend, a status code such as "404", or "closed" for
+// a failed connection. Use it for the first request after a change that may need an nginx reload.
 func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -194,7 +198,7 @@ func (s *site) await(r httpclient.Request, want string) (got httpclient.Response
 	return got
 }
 
-// expect sends a request once.
+// expectResponse is like awaitResponse, but sends the request only once.
 func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
@@ -204,7 +208,7 @@ func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	return got
 }
 
-// reports waits for a problem of an object in the site's namespace whose reason or message contains a text.
+// awaitProblem waits until the daemon reports a problem that contains text, for the named object in the site's namespace.
 func (s *site) reports(name, text string) {
 	s.t.Helper()
 	s.settle()

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// loggingSite starts a daemon whose access log has the given format, with a policy that admits ann's API key and the password of
-// "bob b" for reading only.
+// startSiteWithAccessLog starts a daemon with the given access log settings and one protected Ingress. The user ann may do anything,
+// with the API key of "app". The user "bob b", whose name tests escaping, has a password and may only GET.
 func loggingSite(t *testing.T, format string) (s *site, accessLog string) {
 	t.Helper()
 	d := newDaemon(t, "")
@@ -30,7 +30,7 @@ func loggingSite(t *testing.T, format string) (s *site, accessLog string) {
 	return s, accessLog
 }
 
-// loggedLine waits for the line of the access log that has a path.
+// awaitLogLine returns the first complete line of the access log that contains path.
 func loggedLine(t *testing.T, accessLog, path string) (found string) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -45,6 +45,7 @@ func loggedLine(t *testing.T, accessLog, path string) (found string) {
 	return found
 }
 
+// The JSON access log must name the authenticated user, and say which policy rejected a request and why.
 func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
 	t.Parallel()
 	s, accessLog := loggingSite(t, "format: json")
@@ -52,7 +53,7 @@ func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
 	bob := withPassword("bob b:other")
 	cases := []struct {
 		httpclient.Request
-		want, user, refusal string
+		want, user, refusal string // want is a status, or "web" if the backend responds
 	}{
 		{get("/by-key", withAPIKey("app")), "web", "ann", ""},
 		{get("/by-password", bob), "web", "bob%20b", ""},

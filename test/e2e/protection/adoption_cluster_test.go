@@ -12,7 +12,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestAdoptionWithAPIServer follows a move from the shadow to the day on which the old product is uninstalled.
+// Adoption means that headgate serves objects that were written for another gateway, here Traefik and Envoy Gateway. EdgePolicies
+// replace that gateway's own access control objects (the foreign objects). This test walks through a whole migration with a real API
+// server, and checks after each step that the hosts are still protected.
 func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	c := startCluster(t)
 	middleware, _ := snapshot.ForeignFilterKind("traefik.io", snapshot.KindMiddleware)
@@ -46,6 +48,7 @@ reach: {mode: pod, routes: false}
 publish: {addresses: [192.0.2.10]}
 status: {leaseNamespace: default}
 `
+	// In shadow mode, headgate serves the adopted objects, but writes no status or Events for them.
 	s.configure("shadow: true", settings)
 	s.Start()
 	settings += s.advisedPolicies(t)
@@ -63,6 +66,7 @@ status: {leaseNamespace: default}
 		t.Fatalf("in the shadow, headgate has written Events: %s", text)
 	}
 
+	// Without shadow mode, headgate takes over their status.
 	s.configure("", settings)
 	s.Start()
 	for _, path := range adopted {
@@ -71,10 +75,12 @@ status: {leaseNamespace: default}
 	if text := read(gatewayAPI + "httproutes/targeted"); !strings.Contains(text, `"controllerName":"headgate.io/ingress"`) {
 		t.Errorf("the status does not have headgate's own controller name: %s", text)
 	}
+	// If someone edits a replaced object, its EdgePolicy may no longer be equivalent, so the hosts that use it fail closed.
 	apply(foreignObject("member", "192.0.2.1"), foreignObject("policy", "192.0.2.1"))
 	product.Eventually(t, func() error { return s.check(t, map[string]bool{"member": true, "policy": true}) })
 	product.Mentions(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
 
+	// Uninstall the old gateway by deleting its GatewayClass and CRDs. The hosts must work again, also after a restart.
 	c.Delete(t, s.objects()[0]+"\n---\n"+securityPolicies+"\n---\n"+apiserver.CRD(middleware))
 	product.Eventually(t, func() error { return s.check(t, nil) })
 	s.Stop()

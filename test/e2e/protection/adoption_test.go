@@ -19,16 +19,18 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// The tests in this file serve objects that were written for Traefik and Envoy Gateway. Their allow-lists have been replaced by the
-// EdgePolicy "office", which admits officeIP alone.
+// This file tests adoption, in which headgate serves Ingresses and Gateways that were written for Traefik and Envoy Gateway. Those
+// products protect hosts with their own resources, called foreign objects here. The configuration replaces each foreign object with
+// the EdgePolicy "office", which allows only officeIP. A host must fail closed if its foreign object has no replacement yet, or has
+// changed since it was replaced.
 const (
 	officeIP       = "127.0.0.7"
 	strangerIP     = "127.0.0.8"
-	adoptedClassIP = "127.0.0.2"
-	adoptedIP      = "127.0.0.3"
+	adoptedClassIP = "127.0.0.2" // serves the adopted Ingress class
+	adoptedIP      = "127.0.0.3" // serves the adopted Gateway
 )
 
-// adoptedSite is a gateway that adopts the class traefik and the Gateway public.
+// adoptedSite is a gateway that adopts the Ingress class "traefik" and the Gateway "public".
 type adoptedSite struct {
 	*product.Gateway
 	port string
@@ -41,7 +43,8 @@ func newAdoptedSite(t *testing.T) *adoptedSite {
 	return s
 }
 
-// configure adds fields to the entries of the class and the Gateway, and further top-level settings.
+// configure writes headgate.yaml. fields is extra YAML for both adoption entries, such as "shadow: true", and settings holds further
+// top-level keys.
 func (s *adoptedSite) configure(fields, settings string) {
 	s.Configure(fmt.Sprintf(`listeners: {http: ["127.0.0.1:%[1]s", "%[2]s:%[1]s", "%[3]s:%[1]s"], https: []}
 ingressClasses: [{name: traefik, addresses: [%[2]s], %[4]s}]
@@ -69,7 +72,7 @@ func adoptedRoute(name, gateway, filters string) string {
 		gateway, name, filters))
 }
 
-// protectedHosts has the address of each host that the old products protect, and the foreign objects that protect it.
+// protectedHosts lists, for each hostname, the address that serves it and the names of the foreign objects that protect it.
 var protectedHosts = map[string]struct {
 	address string
 	objects []string
@@ -80,7 +83,8 @@ var protectedHosts = map[string]struct {
 	"targeted.test": {adoptedIP, []string{"policy"}},
 }
 
-// foreignObject returns one of the objects of protectedHosts. With the client officeIP, it has the rules that were replaced.
+// foreignObject returns the manifest of a foreign object that allows only allowedIP. Pass officeIP for the original version, or any
+// other address for a changed version.
 func foreignObject(name, client string) string {
 	switch name {
 	case "chain":
@@ -95,7 +99,8 @@ func foreignObject(name, client string) string {
 
 var foreignNames = []string{"vpn", "chain", "member", "policy"}
 
-// objects are all but the foreign objects and the Service. Those named "private" belong to a class and a Gateway that are not adopted.
+// objects returns all manifests except the foreign objects and the Service. The objects named "private" are not adopted, so headgate
+// must never serve them.
 func (s *adoptedSite) objects() []string {
 	const middlewares = "traefik.ingress.kubernetes.io/router.middlewares: "
 	gateway := func(name string) string {
@@ -115,7 +120,8 @@ func (s *adoptedSite) objects() []string {
 	}
 }
 
-// advisedPolicies does what the problems say: it returns the key policies with the entries that they spell out.
+// advisedPolicies returns the configuration that replaces the foreign objects. Like an operator, it copies the entries that the
+// daemon's problem messages suggest.
 func (s *adoptedSite) advisedPolicies(t *testing.T) string {
 	t.Helper()
 	advice := regexp.MustCompile(`add (\{use: .*fingerprint.*\}) to policies`)
@@ -137,7 +143,8 @@ func (s *adoptedSite) statusFor(t *testing.T, client, address, host string) int 
 	return httpclient.Client{From: client}.Get(t.Context(), "http://"+net.JoinHostPort(address, s.port), "Host: "+host).Status
 }
 
-// check expects the hosts of the changed objects to fail closed, and the others to admit the office alone.
+// checkProtection expects the hosts whose foreign objects have changed to fail closed, and the others to allow only the office. It
+// fails the test at once if a stranger gets in. Other mismatches are returned, so that the caller can poll.
 func (s *adoptedSite) check(t *testing.T, changed map[string]bool) error {
 	t.Helper()
 	for host, p := range protectedHosts {
@@ -161,7 +168,7 @@ func plainBackend(t *testing.T) string {
 	return backend.Listener.Addr().String()
 }
 
-// TestAdoptedObjectsStayProtected changes, restores and deletes the replaced objects at random.
+// This test changes, restores and deletes the foreign objects at random. Deleting one must not affect its hosts.
 func TestAdoptedObjectsStayProtected(t *testing.T) {
 	t.Parallel()
 	const rounds = 10
@@ -177,7 +184,7 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 	s.Start()
 	policies := s.advisedPolicies(t)
 	s.Settle(t)
-	noError(t, s.check(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // nothing is mapped yet
+	noError(t, s.check(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // no foreign object has a replacement yet
 	s.configure("", policies)
 	t.Log(s.Output("reload"))
 	s.Settle(t)

@@ -19,25 +19,28 @@ const (
 	backendPort, backendTLSPort = 9080, 9443
 	authAddress                 = "10.244.127.1"
 
-	publicHost = "public.test" // the authentication server admits everybody there
+	publicHost = "public.test" // the authentication server allows every request for this host
 	vaultName  = "vault.test"  // the name in the certificate of the Service vault
 	rewritten  = "/rewritten"
 	signIn     = "/sign-in"
 )
 
-// One server plays all Services, and tells them apart by address. The namespaces of a world have only the first ones.
+// The randomized tests generate many independent scenarios, called worlds. World 7 has the namespaces w7-a and w7-b, for example. One
+// HTTP server acts as the Services of all worlds, and identifies the Service by the IP address that the gateway connected to.
 var (
 	services      = []string{"app", "web", "canary", "pages", "auth", "mirror", "vault", "solver"}
-	worldServices = services[:4]
+	worldServices = services[:4] // a world's namespaces have only these Services
 )
 
-// addressOf takes a name such as w7-b/app.
+// addressOf returns the endpoint IP of a Service such as "w7-b/app". The third byte is the world, and the fourth encodes the namespace
+// and the Service.
 func (w *world) addressOf(service string) string {
 	namespace, name, _ := strings.Cut(service, "/")
 	team := int(namespace[len(namespace)-1] - 'a')
 	return fmt.Sprintf("10.244.%d.%d", w.number, 1+team*len(services)+slices.Index(services, name))
 }
 
+// serviceAt is the inverse of addressOf.
 func serviceAt(address netip.Addr) string {
 	if address.String() == authAddress {
 		return "common/auth"
@@ -46,14 +49,14 @@ func serviceAt(address netip.Addr) string {
 	return fmt.Sprintf("w%d-%c/%s", world, 'a'+n/len(services), services[n%len(services)])
 }
 
-// arrival is a request that the gateway has sent to any server.
+// arrival is a request from the gateway, as one of the test's servers received it.
 type arrival struct {
 	service              string // namespace/name
 	method, host, target string
 	header               http.Header
 }
 
-// The roles in which a server gets a request.
+// These are the roles in which a server can receive a request.
 const (
 	application = "backends"
 	errorPages  = "error pages"
@@ -67,7 +70,7 @@ func (a arrival) role() string {
 		return authServer
 	case strings.HasSuffix(a.service, "/mirror"):
 		return mirror
-	case a.header.Get("X-Code") != "":
+	case a.header.Get("X-Code") != "": // the gateway sets this header when it fetches an error page
 		return errorPages
 	}
 	return application
@@ -76,7 +79,8 @@ func (a arrival) role() string {
 func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
 func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
-// askedBy returns the owner of the check that has called an authentication server. See authURL.
+// checkOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
+// tests encode that as a digit in the second segment of the server's path.
 func (a arrival) askedBy() owner {
 	if a.namespace() == "common" {
 		return byConfiguration
@@ -84,13 +88,13 @@ func (a arrival) askedBy() owner {
 	return owner(strings.Split(a.target, "/")[2][0] - '0')
 }
 
-// isServerOfOuterCheck reports whether the request went to an authentication server that no tenant has chosen, and whose check does
-// not run behind those of an owner. Such a server may need any credential of the client.
+// isTrustedAuthCall reports whether this is an authentication call that may see the credentials of a check by credentialOwner. That
+// requires that no route configured the call, and that it belongs to the same level or to a level that runs earlier.
 func (a arrival) isServerOfOuterCheck(of owner) bool {
 	return a.role() == authServer && a.askedBy() < byRoute && a.askedBy() <= of
 }
 
-// find says where the request contains a text, or returns "".
+// find describes where the request contains text, such as "the header Cookie". It returns "" if the text does not occur.
 func (a arrival) find(text string) string {
 	for _, name := range slices.Sorted(maps.Keys(a.header)) {
 		if strings.Contains(strings.Join(a.header[name], ","), text) {
@@ -111,7 +115,7 @@ func (a arrival) String() string {
 	return text
 }
 
-// backends record what reaches them, by the ID of the request: the client may get another answer than theirs.
+// backends records all arrivals by request ID. The client's response alone cannot show whether a backend was reached.
 type backends struct {
 	mu       sync.Mutex // guards arrivals
 	arrivals map[string][]arrival
@@ -167,7 +171,7 @@ func (b *backends) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// takeRest returns the arrivals that nobody has asked for.
+// takeRest removes and returns all arrivals that take has not collected.
 func (b *backends) takeRest() []arrival {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -182,7 +186,8 @@ func (b *backends) take(id string) []arrival {
 	return b.arrivals[id]
 }
 
-// checkSession admits sessions for the realm that its path begins with, and everybody if any header says that the host is public.
+// checkSession acts as the authentication server. The first path segment is a realm, and the first cookie lists the client's realms,
+// separated by dots. Any request is allowed if one of its host headers names publicHost, which exposes forged headers.
 func checkSession(w http.ResponseWriter, r *http.Request) {
 	realm := strings.Split(r.URL.Path, "/")[1]
 	first, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")

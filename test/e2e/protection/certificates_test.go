@@ -12,12 +12,14 @@ import (
 	"time"
 )
 
+// testCertificates holds the server certificate with its CA, and the client certificates with theirs.
 type certificates struct {
 	issuer, server       *tls.Certificate
 	authorities, clients map[credential]*tls.Certificate
 }
 
-// pki has an authority and a client for each kind of credential.
+// pki creates the certificates once. The right, the wrong and the revoked client each have their own CA, so a test decides which
+// clients are accepted by choosing the CAs to trust. The client "none" has no certificate.
 var pki = sync.OnceValue(func() certificates {
 	c := certificates{authorities: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
 	c.issuer = issue(nil, "issuer")
@@ -29,7 +31,7 @@ var pki = sync.OnceValue(func() certificates {
 	return c
 })
 
-// issue makes an authority if there are no names. Without an issuer, the certificate signs itself.
+// issueCertificate returns a certificate for the DNS names, or a CA if there are none. With a nil issuer, it is self-signed.
 func issue(issuer *tls.Certificate, subject string, names ...string) *tls.Certificate {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
@@ -51,7 +53,7 @@ func keyPEM(c *tls.Certificate) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(c.PrivateKey))}))
 }
 
-// must is for calls that fail only if the test itself is wrong.
+// must returns value, or panics on an error. Use it for calls that can only fail through a bug in the test.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -39,15 +39,18 @@ const classSettings = `
   spec: {parentRefs: [{name: everywhere}, {name: intruder}], rules: [{backendRefs: [{name: headgate, port: 80}]}]}}
 `
 
-// TestEachClassHasItsOwnSettings gives the same host names other access control in each class.
+// One gateway serves three Ingress classes, each on its own IP address. This test uses the same hostnames in all classes, and checks
+// that the settings and access control of one class never apply to another. Each backend responds with the name of its class. In
+// annotations, "~" stands for the ingress-nginx prefix.
 func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Parallel()
 	internal, external, shared := ingressClasses[0], ingressClasses[1], ingressClasses[2]
+	// The class internal has its own ConfigMap, and the class external has a policy.
 	s := newClassSite(t, "configMap: default/internal", "policies: [{use: default/closed, namespaces: [guarded]}]",
 		"compat: {ingressNginx: {configMap: default/common}}")
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	t.Cleanup(refusing.Close)
-	// Both authorities have the same subject, so nginx cannot tell their sessions apart by itself.
+	// Both CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
 	staff, partners := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	documents := []string{
 		strings.ReplaceAll(classSettings, "PORT", s.httpPort), authoritySecret("internal-ca", staff), authoritySecret("external-ca", partners),
@@ -164,6 +167,7 @@ func (s *classSite) overHTTP3(t *testing.T) {
 	}
 }
 
+// expectExplain checks that `headgate explain` with the given arguments prints want.
 func (s *classSite) explains(t *testing.T, want string, args ...string) {
 	t.Helper()
 	mentions(t, s.Output(append([]string{"explain"}, args...)...), want)

@@ -21,19 +21,21 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// ingressClass is a class of the tests in this file. Its backends and certificates answer with its name.
+// ingressClass is an Ingress class and the IP address that serves it. The class's name is also the response body of its backends and
+// the common name of its certificates, so a test can see which class handled a request.
 type ingressClass struct{ name, address string }
 
-// The last class is not listed in the configuration, so it has all other addresses.
+// The last class is not listed in the configuration, so it is served on every address that no listed class has.
 var ingressClasses = []ingressClass{{"internal", "127.0.0.2"}, {"external", "127.0.0.3"}, {"headgate", "127.0.0.1"}}
 
-// classSite is a gateway with two listed classes, and the backends of all three.
+// classSite is a gateway that serves the three classes, together with their backends.
 type classSite struct {
 	*product.Gateway
 	httpPort, httpsPort string
 }
 
-// newClassSite adds fields to the entries of the two classes, and further top-level settings.
+// newClassSite prepares the gateway. internalFields and externalFields are extra YAML for the configuration of those two classes, and
+// settings holds further top-level keys.
 func newClassSite(t *testing.T, ofInternal, ofExternal, settings string) *classSite {
 	t.Helper()
 	s := &classSite{}
@@ -52,7 +54,7 @@ ingressClasses:
 		plain := httptest.NewServer(answer)
 		secure := httptest.NewUnstartedServer(answer)
 		secure.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}}
-		secure.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // some drawn Ingresses send it plain HTTP
+		secure.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // some random Ingresses send it plain HTTP
 		secure.StartTLS()
 		t.Cleanup(plain.Close)
 		t.Cleanup(secure.Close)
@@ -66,7 +68,7 @@ ingressClasses:
 	return s
 }
 
-// classRequest is sent to the address of a class. With a config, it is sent over TLS.
+// classRequest is a request to the address of a class. It uses TLS if config is set.
 type classRequest struct {
 	to           ingressClass
 	host, target string
@@ -102,7 +104,7 @@ func withServerName(name string) *tls.Config {
 	return &tls.Config{ServerName: name, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256}}
 }
 
-// classIngress is an Ingress for the path / of one host. Its backend is that of its class.
+// classIngress describes an Ingress that sends all paths of one host to the backend of its class.
 type classIngress struct {
 	name  string
 	class ingressClass
@@ -144,8 +146,8 @@ func drawClassIngress(r *rand.Rand, name string) classIngress {
 	return in
 }
 
-// TestClassesStayApart draws Ingresses of three classes that compete for the same few host names, and moves them between the classes.
-// Whatever a client writes into Host and SNI, it must get neither a response nor a certificate of another class than that of the address.
+// This test generates random Ingresses that compete for a few hostnames, and move between the classes from round to round. Whatever
+// Host and SNI name a client sends to the address of one class, it must never get a response or a certificate of another class.
 func TestClassesStayApart(t *testing.T) {
 	t.Parallel()
 	const rounds, objects = 4, 14
@@ -179,11 +181,12 @@ func TestClassesStayApart(t *testing.T) {
 		}
 	}
 	if len(served) < len(ingressClasses) {
-		t.Errorf("only the drawn Ingresses of %v were ever served", slices.Sorted(maps.Keys(served)))
+		t.Errorf("only the random Ingresses of %v were ever served", slices.Sorted(maps.Keys(served)))
 	}
 }
 
-// allClassRequests also has the names under which the proxy stores the hosts of classes.
+// allClassRequests returns combinations of address, Host and SNI name. They include names such as "a.test/@internal", which is the
+// proxy's internal key for a host of a class.
 func allClassRequests() []classRequest {
 	hosts := []string{"a.test", "b.test", "x.test", "alias.test", "plain.example", "unknown.example", "A.TEST.", "a.test/@internal"}
 	serverNames := []string{"", "a.test", "b.test", "x.test", "alias.test", "a.test/@internal", "a.test/@external", "*.test/@internal"}

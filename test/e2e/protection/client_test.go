@@ -16,15 +16,16 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// client keeps connections open, and writes the bytes of a request itself: a library would tidy the spelling.
+// rawClient is a pool of keep-alive connections. It writes HTTP/1.1 requests itself, because net/http would normalize the unusual
+// paths and hosts that the tests need.
 type client map[handshake]net.Conn
 
-// handshake is what requests on one connection have in common.
+// connectionKey holds the properties that requests must have in common to share a connection.
 type handshake struct {
-	source      string
+	source      string // the client IP
 	port        int
 	serverName  string
-	certificate credential
+	certificate credential // selects the client certificate
 }
 
 func (h handshake) dial() (net.Conn, error) {
@@ -43,7 +44,8 @@ func (h handshake) dial() (net.Conn, error) {
 	}), nil
 }
 
-// try sends a request under a new ID. The caller adds the arrivals.
+// sendWithNewID sends a request with a new request ID, and returns what the client observed. The caller uses the ID to look up which
+// backends the request reached.
 func (c client) try(q request) outcome {
 	got := outcome{id: fmt.Sprintf("r%x", rand.Uint64())}
 	response, err := c.send(q, got.id)
@@ -55,11 +57,12 @@ func (c client) try(q request) outcome {
 	got.status = response.StatusCode
 	got.location = response.Header.Get("Location")
 	got.servedBy = response.Header.Get("X-Served-By")
+	// Backends return the request ID in X-Served-For, so another ID means that the response came from the cache.
 	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.id
 	return got
 }
 
-// exchangeHTTP2 sends a request over HTTP/2 without TLS, on a connection of its own.
+// exchangeHTTP2 converts the text of an HTTP/1.1 request to cleartext HTTP/2, and sends it on a new connection.
 func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
 	r := must(http.ReadRequest(bufio.NewReader(strings.NewReader(text))))
 	r.RequestURI = ""

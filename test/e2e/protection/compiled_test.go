@@ -25,8 +25,9 @@ local others = package.path:sub(1, first - 1) .. package.path:sub(last + 1)
 return dofile(assert(package.searchpath("resty.core", others)))
 `
 
-// TestCompiledVerdictsEqualInterpreted sends the same requests to a proxy that only interprets Lua, and many times to one that compiles
-// it. LuaJIT once miscompiled the search of an allow-list, in some workers only, so the second proxy is also restarted.
+// LuaJIT once miscompiled the lookup in an IP allow-list. This test therefore sends the same random requests to a proxy that only
+// interprets Lua and, repeatedly, to a proxy with the JIT compiler on. Both must make the same access decisions. That bug affected
+// only some workers, so the second proxy is also restarted.
 func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	const (
 		starts       = 2
@@ -35,6 +36,7 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	)
 	product.LookAt(t)
 	recorder := startBackends(t)
+	// A site is a randomly generated set of routes and policies, and a call is a random request to it.
 	sites, settings := plan{source: folder, seed: siteSeeds, worlds: 30}.drawSites()
 	files := map[string][]document{}
 	var calls []call
@@ -83,7 +85,8 @@ func (s *site) isRepeatable(c call) bool {
 	return !s.featuresOf(s.entranceOf(c.path)).any(func(f *feature) bool { return f == quota || f == cache || f.diverts != "" })
 }
 
-// verdict is what the proxy has decided. It leaves out mirrors, whose copies may come late.
+// verdict summarizes the proxy's decision: the response status and the requests that reached any server. It omits mirrored requests,
+// because they may arrive late.
 func (o outcome) verdict() string {
 	text := o.answer
 	for _, a := range where(o.arrivals, func(a arrival) bool { return a.role() != mirror }) {
@@ -92,7 +95,7 @@ func (o outcome) verdict() string {
 	return text
 }
 
-// startWithCompiler starts an edge whose LuaJIT compiler is "on" or "off". The function counts the traces that were compiled so far.
+// startWithCompiler starts a gateway whose JIT compiler is "on" or "off". traces returns the number of traces compiled so far.
 func startWithCompiler(t *testing.T, mode string, s settings, files map[string][]document) (_ *edge, traces func() int64) {
 	t.Helper()
 	dir := product.PublicDir(t)

@@ -12,11 +12,11 @@ import (
 	"headgate/gateway/filter/authenticate"
 )
 
-// drawnAs names a feature for each kind of filter that has no annotation, rule filter or block of its own.
+// featureForKind maps each kind of filter that has no annotation, HTTPRoute filter or policy block to the test feature that covers it.
 var drawnAs = map[string]string{"delivery": "retry", "canary": "canary"}
 
-// TestEveryFilterIsDrawn compares the tables of this package with the product's list of filters.
-// checkCoverage then makes sure that the fixed seeds really use each entry of the tables.
+// The randomized tests of access control draw their inputs from tables of features. This test fails if the product has a filter, an
+// authentication method or an EdgePolicy field that is missing from those tables, so that new features cannot go untested.
 func TestEveryFilterIsDrawn(t *testing.T) {
 	drawn := allFeatures()
 	require := func(what string, found bool) {
@@ -48,7 +48,7 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 			require("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
 		}
 		if names == nil && ruleType == "" && kind.Policy.Name == "" {
-			require("filter "+kind.Name()+" (see drawnAs)", drawn.any(func(f *feature) bool { return f.name == drawnAs[kind.Name()] }))
+			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(func(f *feature) bool { return f.name == drawnAs[kind.Name()] }))
 		}
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
@@ -68,7 +68,8 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 	}
 }
 
-// checkCoverage fails if the fixed seeds have left an entry of the tables unused.
+// checkCoverage fails if the runs with fixed seeds never exercised an entry of the tables. seen counts the requests by event, such as
+// "<filter> refuses".
 func checkCoverage(t *testing.T, seen tally) {
 	t.Helper()
 	wanted := []string{"delegate refuses", "arrivals at " + authServer, "arrivals at " + errorPages}

@@ -6,25 +6,32 @@ import (
 	"strings"
 )
 
-// delegatingWorlds follow each round of the blocks. Their Gateway names the policy "paths", which confines the second namespace.
+// This file adds path delegation to the randomized tests. In a world (one generated scenario) with delegation, the Gateway's policy
+// "paths" restricts the routes of the second namespace to two path prefixes.
+//
+// delegatingWorlds is the number of such worlds in each cycle through the kinds of worlds.
 const delegatingWorlds = 8
 
-// delegate leaves the world only routes, so that the Gateway has all its names.
+// enableDelegation chooses the delegated prefixes. It also limits the world to Gateway API routes, so that no Ingress can take a
+// hostname from the Gateway.
 func (w *world) delegate() {
 	w.kinds, w.delegated = routes, []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
 }
 
 func (w *world) delegationPolicy() string {
 	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: %s, name: paths},
-  spec: {delegate: [{host: "*.%s", paths: {%q: [%[5]s], %[4]q: [%[5]s]}}]}}`, w.namespaces[0], w.domain, w.delegated[0], w.delegated[1], w.namespaces[1])
+  spec: {delegate: [{host: "*.%s", paths: {%q: [%[5]s], %[4]q: [%[5]s]}}]}}`,
+		w.namespaces[0], w.domain, w.delegated[0], w.delegated[1], w.namespaces[1])
 }
 
-// withholds reports whether a Gateway keeps a namespace from a path. Each drawn pattern begins with plain segments.
+// forbidsPath reports whether the Gateway o forbids a namespace to serve a path. A prefix comparison also works for regular
+// expressions, because all generated patterns start with literal segments.
 func (o *object) withholds(namespace, path string) bool {
 	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool { return below(path, prefix) })
 }
 
-// besideRefused adds the matching rules that are not served. They take nothing from the other namespace, but may close the winner of their own.
+// withRefusedRules records matching rules that the delegation forbids as losers against the winning rule c. Such rules never affect
+// another namespace, but they may make a winner in their own namespace fail closed, so the outcome becomes uncertain.
 func (c choice) besideRefused(refused []choice) choice {
 	for _, r := range refused {
 		if c.object != nil && r.namespace == c.namespace {
@@ -34,8 +41,9 @@ func (c choice) besideRefused(refused []choice) choice {
 	return c
 }
 
-// trespass says how a request has reached a Service through a rule that is not delegated, or "". Only rules of the second namespace
-// name its Service web.
+// delegationViolation returns an error text if the request reached the second namespace's Service "web" on a path that is not
+// delegated, or "" otherwise. Only that namespace's own rules use this Service. For the coverage report, it also counts the requests
+// that match a forbidden rule.
 func (s scene) trespass(q request, path string, got outcome, seen tally) string {
 	for _, edge := range s.find(gateway, func(o *object) bool { return o.delegated != nil && path != "" }) {
 		for _, o := range s.find(httpRoute, func(o *object) bool {
@@ -46,6 +54,7 @@ func (s scene) trespass(q request, path string, got outcome, seen tally) string 
 			}
 		}
 		for _, a := range got.arrivals {
+			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
 			if namespace, name, _ := strings.Cut(a.service, "/"); name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(edge.namespace, "a")) && edge.withholds(namespace, path) {
 				return fmt.Sprintf("reached a backend of namespace %s, to which %s does not delegate %q", namespace, edge.id(), path)
 			}

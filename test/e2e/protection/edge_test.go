@@ -20,13 +20,13 @@ import (
 // waitTimeout is long, because the machine may be busy.
 const waitTimeout = 2 * time.Minute
 
-// settings are what the administrator has chosen.
+// settings holds the options of headgate.yaml that vary between the seeds of the randomized tests.
 type settings struct {
 	trustsProxy, guardsExpress bool
-	filters                    []*filter
+	filters                    []*filter // access control that the configuration applies to all routes
 	requiresGrants             bool
 	twoClusters                bool
-	policies                   []string // the entries of the key policies
+	policies                   []string // YAML entries of the list "policies"
 	luaPath                    string
 }
 
@@ -34,7 +34,8 @@ func (s settings) hasGlobalAuth() bool { return slices.ContainsFunc(s.filters, i
 
 func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 
-// settingsOf takes one bit of the seed for each setting, so that a few seeds can cover them.
+// settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings. Seeds from siteSeeds
+// upwards generate another kind of scenario, with other settings.
 func settingsOf(seed uint64) settings {
 	if seed >= siteSeeds {
 		return settings{requiresGrants: seed&1 != 0, filters: either(seed&2 != 0, where(filters, isGlobalAuth), nil), twoClusters: seed&8 != 0}
@@ -65,7 +66,8 @@ func (s settings) String() string {
 	return text
 }
 
-// clusterSettings let the office select a cluster by a header. Green cannot be read, so it has no endpoints.
+// clusterSettings adds a second cluster, and lets clients in 127.1.0.0/16 select a cluster with a header. The cluster green is
+// unreachable, so it has no endpoints.
 const clusterSettings = `clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/green, namespaces: ["*"]}]
 clusterTestNetworks: [127.1.0.0/16]
 `
@@ -85,7 +87,8 @@ metrics: {listen: ""}
 dashboard: {listen: ""}
 `
 
-const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
+const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate},
+    spec: {controller: headgate.io/ingress}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: other}, spec: {controller: example.org/other}}
 ---
@@ -98,14 +101,17 @@ const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, me
 ---
 `
 
-// markers name a missing Service, which shows in the status.
-const markers = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s}, spec: {ingressClassName: headgate,
-  rules: [{host: %[1]s.marker.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: missing, port: {number: 80}}}}]}}]}}
+// markerManifests is an Ingress and an HTTPRoute that refer to a missing Service. The daemon reports a problem for each, which shows
+// that it has processed them.
+const markers = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s},
+    spec: {ingressClassName: headgate,
+  rules: [{host: %[1]s.marker.test, http: {paths: [{path: /, pathType: Prefix,
+      backend: {service: {name: missing, port: {number: 80}}}}]}}]}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: common, name: %[1]s},
   spec: {parentRefs: [{name: markers}], rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: missing, port: 80}]}]}}`
 
-// edge is the daemon with its proxy, and the source that it reads. It is seen from outside only.
+// testGateway is the daemon with its nginx, and the folder or API server from which it reads objects. The tests treat it as a black box.
 type edge struct {
 	source
 	t       *testing.T
@@ -135,7 +141,7 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 			e.stop(syscall.SIGTERM)
 		}
 		if lines := product.Complaints(e.dir); lines != "" {
-			t.Errorf("the proxy has logged what no input may cause:\n%s", tail(lines))
+			t.Errorf("the proxy has logged errors that no input should cause:\n%s", tail(lines))
 		} else if t.Failed() {
 			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(e.dir)))
 		}
@@ -154,7 +160,7 @@ func (e *edge) start() {
 	noError(e.t, e.daemon.Start())
 }
 
-// stop with SIGTERM also stops the proxy; SIGKILL leaves it running.
+// stop ends the daemon. SIGTERM also stops nginx, while SIGKILL leaves nginx running.
 func (e *edge) stop(signal syscall.Signal) {
 	_ = e.daemon.Process.Signal(signal)
 	if err := e.daemon.Wait(); err != nil && signal != syscall.SIGKILL {
@@ -163,7 +169,7 @@ func (e *edge) stop(signal syscall.Signal) {
 	e.daemon = nil
 }
 
-// restartProxy ends nginx, which the daemon then starts again from the state log.
+// restartProxy stops nginx, and waits until the daemon has restarted it with the state that was saved on disk.
 func (e *edge) restartProxy() {
 	var before, after proxyState
 	product.Within(e.t, waitTimeout, func() error { return e.ask(controlSocket, "state", &before) })
@@ -193,8 +199,8 @@ func (e *edge) ask(socket, what string, answer any) error {
 	return httpclient.Unix(e.path(socket)).Get(context.Background(), "http://localhost/v1/"+what).Decode(answer)
 }
 
-// settle waits until all that was written is in force, and no worker of an earlier nginx.conf takes connections. The markers are
-// written last, and the status follows the push.
+// awaitSync waits until the proxy serves all objects written so far, and no worker with an older nginx.conf accepts connections. It
+// writes new marker objects and waits for their problems, which the daemon reports only after it has updated the proxy.
 func (e *edge) settle() (s status) {
 	e.markers++
 	name := fmt.Sprintf("marker-%d", e.markers)
@@ -210,7 +216,7 @@ func (e *edge) settle() (s status) {
 		kinds := []string{string(ingress), string(httpRoute)}
 		for _, p := range s.Problems {
 			kinds = where(kinds, func(k string) bool { return p.Name != name || p.Kind != k })
-			if p.Reason == "SettingsWait" {
+			if p.Reason == "SettingsWait" { // a route is waiting for an nginx reload
 				waiting = append(waiting, p.Message)
 			}
 		}
