@@ -12,11 +12,13 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// Adoption says what must be read from the cluster for the objects of other controllers.
+// Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
+// the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
 func Adoption(c config.Config) kubewatch.Adoption {
 	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
 }
 
+// adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
 		list = append(list, gatewayapi.Adopted{
@@ -49,8 +51,11 @@ func adoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 	return keys
 }
 
-// topLevelPolicies translates the key policies. There, an entry that replaces something and has neither namespaces nor targets follows
-// the foreign object. In the list of a class, it applies to the class.
+// topLevelPolicies converts the top-level "policies" list of the configuration.
+//
+// An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor
+// targets, it applies to every object that references that Middleware (WhereNamed). In the policy list of an Ingress class, the same
+// entry would apply to the whole class instead.
 func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	list := defaultPolicies(c.Policies)
 	for i, d := range list {
@@ -59,6 +64,7 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	return list
 }
 
+// defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
 func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default) {
 	for _, p := range written {
 		d := edgepolicy.Default{Use: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
@@ -74,6 +80,8 @@ func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default)
 	return list
 }
 
+// foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
+// "replaces".
 func mappings(c config.Config) foreign.Mappings {
 	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {

@@ -28,7 +28,14 @@ const (
 	toWeb          = "backendRefs: [{name: web, port: 80}]"
 )
 
-// adoption is a cluster with the Gateways shop/public and shop/private of another controller. headgate adopts the first.
+// adoptionFixture is a fake cluster during a migration, in which headgate serves ("adopts") the objects of another controller.
+// That controller has the Gateways shop/public and shop/private, and headgate adopts only shop/public.
+//
+// headgate cannot enforce foreign access control, such as a Traefik Middleware, so it rejects requests to the protected routes: they
+// are "closed". An entry under "policies" in the configuration opens them by replacing the foreign object with an EdgePolicy. The
+// entry has a fingerprint of the foreign access rules, so the routes close again when those rules change.
+//
+// Spec and Apply create or replace an object, and Put(name, nil) deletes it.
 type adoption struct {
 	*composetest.World
 	t *testing.T
@@ -53,7 +60,7 @@ func newAdoption(t *testing.T) *adoption {
 	return a
 }
 
-// configure starts again with these entries under the key policies.
+// restartWithPolicies simulates a restart with these entries in the "policies" list of the configuration.
 func (a *adoption) configure(policies ...string) {
 	a.t.Helper()
 	file := filepath.Join(a.t.TempDir(), "headgate.yaml")
@@ -71,7 +78,8 @@ func (a *adoption) configure(policies ...string) {
 	a.Restart()
 }
 
-// replacing is an entry that replaces an object as it is now. fields are those before replaces.
+// replacementEntry returns a "policies" entry that replaces a foreign object, with the object's current fingerprint.
+// fields holds the entry's other YAML fields, such as "use: shop/office,".
 func (a *adoption) replacing(fields, object string) string {
 	return fmt.Sprintf("{%s replaces: [{object: %s, fingerprint: %s}]}", fields, object, foreign.NewObjects(a.Snapshot).Fingerprint(object))
 }
@@ -86,7 +94,10 @@ func (a *adoption) route(name string, rules ...string) {
 		"rules: ["+strings.Join(rules, ", ")+"]")
 }
 
-// expect compares all routes, each as "object/path=policies" or "object/path=closed". It also builds from scratch.
+// expectRoutes checks all routes, after both an incremental and a full build. For the path /admin of the object "web":
+//   - "web/admin=office+second" means that the policies office and second apply.
+//   - "web/admin=" means that no policy applies.
+//   - "web/admin=closed" means that requests are rejected.
 func (a *adoption) expect(want ...string) {
 	a.t.Helper()
 	slices.Sort(want)
@@ -107,7 +118,8 @@ func (a *adoption) expect(want ...string) {
 	}
 }
 
-// advice returns the part of a problem's message that matches the first group of a pattern.
+// suggestedFix extracts a suggested piece of configuration from the problem messages, using the first capture group of pattern.
+// It fills in the placeholder POLICY with "office".
 func (a *adoption) advice(pattern string) string {
 	a.t.Helper()
 	problems := a.Build().Problems
@@ -122,6 +134,7 @@ func (a *adoption) advice(pattern string) string {
 
 const advisedEntry = `add (\{use: .*\}) to policies`
 
+// TestReplacedMiddlewareLifecycle replaces a Middleware with a policy. Then the Middleware changes, becomes unreadable and is uninstalled.
 func TestTheLifeOfAMappedMiddleware(t *testing.T) {
 	a := newAdoption(t)
 	a.Spec(middleware+"shop/vpn", officeOnly)
@@ -148,7 +161,7 @@ func TestTheLifeOfAMappedMiddleware(t *testing.T) {
 		a.Snapshot = new(*a.Snapshot)
 		a.Snapshot.Unread = []snapshot.Unread{{Kind: strings.TrimSpace(middleware), Cause: cause, Message: "why"}}
 	}
-	setUnread(snapshot.Failed) // what was read last still counts
+	setUnread(snapshot.Failed) // the last version that was read stays in use
 	a.expect(open...)
 	setUnread(snapshot.Forbidden)
 	a.expect(closed...)
@@ -170,7 +183,7 @@ func TestAChainIsCheckedWithItsMembers(t *testing.T) {
 	const open = "web/=office+second"
 	a.expect(open)
 
-	a.Spec(middleware+"shop/zip", "compress: {minResponseBodyBytes: 100}") // no access rule
+	a.Spec(middleware+"shop/zip", "compress: {minResponseBodyBytes: 100}") // compression is not access control
 	a.expect(open)
 	for name, before := range map[string]string{"shop/zip": "compress: {}", "edge/vpn": officeOnly} {
 		a.Spec(middleware+name, "basicAuth: {secret: users}")
@@ -200,10 +213,10 @@ func TestEveryNameInAnAnnotationNeedsAnEntry(t *testing.T) {
 	a.configure(entries...)
 	a.expect("web/=office+second")
 
-	a.Spec(middleware+"shop-a/vpn", officeOnly) // Traefik knows it by the same name
+	a.Spec(middleware+"shop-a/vpn", officeOnly) // Traefik calls both shop/a-vpn and shop-a/vpn "shop-a-vpn"
 	a.expect("web/=closed")
 	a.Put(middleware+"shop-a/vpn", nil)
-	a.Spec(middleware+"shop/zip", officeOnly) // it was left out because it restricted nothing
+	a.Spec(middleware+"shop/zip", officeOnly) // zip now restricts access, but its entry names no policy
 	a.expect("web/=closed")
 }
 
@@ -228,6 +241,7 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	a.Put(securityPolicy+"shop/login", nil)
 	a.Put("GatewayClass them", nil)
 	a.expect("web/admin=office", "web/=", "other/=")
+	// If the targeted rule no longer exists, the policy protects the whole route.
 	a.route("web", "{name: renamed, matches: [{path: {value: /admin}}], "+toWeb+"}", "{"+toWeb+"}")
 	a.expect("web/admin=office", "web/=office", "other/=")
 }
@@ -254,7 +268,7 @@ func TestAPluginOnAService(t *testing.T) {
 	a.configure(a.advice(advisedEntry))
 	a.expect("ingress/=office", "route/=office")
 
-	const local = "KongPlugin.configuration.konghq.com shop/auth" // Kong prefers it
+	const local = "KongPlugin.configuration.konghq.com shop/auth" // takes precedence over the KongClusterPlugin
 	a.Apply(local, "plugin: basic-auth")
 	a.expect("ingress/=closed", "route/=closed")
 	a.Put(local, nil)
@@ -262,6 +276,7 @@ func TestAPluginOnAService(t *testing.T) {
 	a.expect("ingress/=closed", "route/=closed")
 }
 
+// TestPolicyTargets lists, for each target, the routes that the policy must protect. "#" selects a rule or a listener.
 func TestTargets(t *testing.T) {
 	for target, protected := range map[string]string{
 		"Ingress/shop/ingress":      "ingress/",
@@ -316,6 +331,7 @@ func TestOnlyTheNamedGatewayIsServed(t *testing.T) {
 	}
 }
 
+// TestAnAdoptedClass adopts an Ingress class in shadow mode, in which the old controller still serves the class too.
 func TestAnAdoptedClass(t *testing.T) {
 	a := newAdoption(t)
 	a.Spec(middleware+"edge/sso", officeOnly)

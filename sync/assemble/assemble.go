@@ -1,5 +1,5 @@
-// Package assemble translates the configuration into what each component needs: paths, settings of the model, options of the build, and the
-// layout of nginx.conf. It also combines the components' reports into one status. daemon passes the results on.
+// Package assemble converts the configuration (headgate.yaml) into the inputs of the daemon's components: file paths, proxy settings,
+// options for building the routing model, and the layout of nginx.conf. It also combines the components' reports into one status.
 package assemble
 
 import (
@@ -26,44 +26,44 @@ import (
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
 type Paths struct {
-	StateLog    string // pushed state; holds keys
+	StateLog    string // the state that was pushed to nginx; contains private keys
 	Applied     string // which nginx.conf was applied last
-	Streams     string // the table of the stream process
-	Quarantine  string // the endpoints that other pods may have by now
-	Guard       string // how much was served
-	LastGood    string // versions that are served in place of a newer, broken one
+	Streams     string // the routing table of the stream process
+	Quarantine  string // endpoints whose IP addresses may belong to other pods by now
+	Guard       string // object counts, from which the loss guard detects a mass deletion
+	LastGood    string // the last valid version of each object whose newest version is invalid
 	Providers   string // last good keys of identity providers
-	Gateways    string // folder of the objects of Gateway API as they were read last
-	Countries   string // the table made of geoipDatabase; the proxy looks for it beside StateLog
+	Gateways    string // folder with the most recently read Gateway API objects
+	Countries   string // the IP-to-country table built from geoipDatabase; must be next to StateLog
 	ACME        string // folder of accounts and certificates
-	ACMESocket  string // where the proxy hands over the connections of TLS-ALPN-01
-	Includes    string // the administrator's directives, as nginx has run them last
-	Served      string // the group's cluster, and a digest of the served state
-	Expected    string // the installed files that a new host has to get from its group
+	ACMESocket  string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
+	Includes    string // the last working version of the administrator's custom nginx directives
+	Served      string // which cluster the group of edge hosts serves, and a digest of the served state
+	Expected    string // names of the files that a new host still has to fetch from the other hosts
 	APIServers  string // the cluster's API servers, as they were last listed
-	Handover    string // what the home cluster has inherited from the previous one
-	HomeCopy    string // the objects of the home cluster, while there are several clusters
+	Handover    string // addresses and keys carried over from the previous home cluster (the source of routes)
+	HomeCopy    string // copy of the home cluster's objects, if there are several clusters
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
 	PID           string
-	Temp          string // folder for bodies too large for memory; see PlaceBodies
-	Bodies        string // where they lie on disk
-	ErrorQueue    string // what nginx says about requests, on its way to ErrorLog
+	Temp          string // nginx's folder for bodies that exceed its buffers; see PlaceBodies
+	Bodies        string // folder on disk to which the symlinks in Temp point
+	ErrorQueue    string // queue for nginx's error messages about requests, before they reach ErrorLog
 	ProxyDir      string // 0750 folder of the proxy's sockets
 	ControlSocket string
 	ErrorLog      string // a file, or "stderr"
-	Output        string // standard output and error of a managed nginx
-	Binary        string // names the program that the configuration is made for
-	Lua           string // folder of the builds of the Lua files
-	TLS           string // 0750 folder of the certificates that nginx shows to, and verifies, peers with
+	Output        string // stdout and stderr of an nginx that the daemon starts itself
+	Binary        string // contains the path of the nginx binary for which nginx.conf was written
+	Lua           string // folder with one subfolder per version of the Lua code
+	TLS           string // 0750 folder of the certificates and CAs for TLS to backends
 }
 
 // AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All units start from the copy if the
 // file on disk is invalid.
 func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
 
-// PathsOf places everything below the two folders of c.
+// PathsOf returns the paths of all files, which are below c.StateDir and c.RuntimeDir.
 func PathsOf(c config.Config) Paths {
 	run := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
 	p := Paths{
@@ -92,13 +92,13 @@ func PathsOf(c config.Config) Paths {
 		Lua: run("lua"), TLS: run("tls"), Binary: run("nginx.binary"),
 	}
 	if c.Proxy.Mode == config.External {
-		p.ErrorLog = "stderr" // which systemd leads to the journal of the proxy's own unit
+		p.ErrorLog = "stderr" // systemd sends stderr to the journal of the proxy's unit
 		p.PID = run("proxy", "nginx.pid")
 	}
 	return p
 }
 
-// Settings are those of the whole proxy.
+// Settings returns the proxy's global settings.
 func Settings(c config.Config) model.Settings {
 	return model.Settings{
 		WorkerProcesses:     c.Proxy.WorkerProcesses,
@@ -132,17 +132,18 @@ func Settings(c config.Config) model.Settings {
 	}
 }
 
-// profile is that of routes that ask for nothing else. config has parsed what stands in u.
+// retryProfile returns the default retry conditions as a profile, which is a set of proxy settings in nginx.conf.
+// The config package has already validated u.
 func profile(u config.Upstreams) model.Profile {
 	on, nonIdempotent, err := annotations.ParseNextUpstream(u.NextUpstream)
 	if err != nil || on == model.RetryError|model.RetryTimeout {
-		on = 0
+		on = 0 // zero means the default: retry on errors and timeouts
 	}
 	return model.Profile{RetryOn: on, RetryNonIdempotent: nonIdempotent}
 }
 
-// defaults are what the configuration says for upstreams and routes; what is the model's default is left zero, so that
-// it takes no room in the state.
+// upstreamDefaults returns the configured defaults for upstreams and routes. The retry budget and the ejection settings stay zero if
+// they have their built-in values, which keeps the state that is pushed to nginx small.
 func defaults(c config.Config) compose.Defaults {
 	u := c.Upstreams
 	d := compose.Defaults{
@@ -178,7 +179,7 @@ func defaults(c config.Config) compose.Defaults {
 	return d
 }
 
-// Listeners are the addresses to accept on.
+// Listeners returns the configured HTTP and HTTPS listeners.
 func Listeners(c config.Config) []model.Listener {
 	var all []model.Listener
 	for _, a := range c.Listeners.HTTP {
@@ -190,7 +191,7 @@ func Listeners(c config.Config) []model.Listener {
 	return all
 }
 
-// Served gives the listeners as a proxy with these features serves them.
+// EffectiveListeners returns a copy of the listeners, with HTTP/3 turned off if the installed nginx does not support it.
 func Served(listeners []model.Listener, can nginxproc.Features) []model.Listener {
 	served := slices.Clone(listeners)
 	for i, l := range served {
@@ -199,7 +200,7 @@ func Served(listeners []model.Listener, can nginxproc.Features) []model.Listener
 	return served
 }
 
-// Lacking lists what c asks of a proxy that cannot do it.
+// MissingFeatures lists the features that c enables but the installed nginx does not support.
 func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
 	if c.Listeners.HTTP3 && !can.HTTP3 {
 		lacks = append(lacks, Lack{"listeners.http3", "HTTP/3", "HTTP/1.1 and HTTP/2", nginxproc.NeededForHTTP3})
@@ -210,14 +211,14 @@ func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
 	return lacks
 }
 
-// Lack is a key that is turned on, but that the proxy does not support.
+// MissingFeature describes a configuration key that is turned on although the installed nginx does not support its feature.
 type Lack struct {
 	Key, Feature string
-	Served       string // instead
-	Needed       string
+	Served       string // the fallback that clients get, such as "HTTP/1.1 and HTTP/2"
+	Needed       string // the software that would provide the feature
 }
 
-// LossGuard returns the limits of the loss guard.
+// LossGuard returns the limits of the loss guard, which keeps serving objects for a while if many of them vanish at once.
 func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{
@@ -226,7 +227,8 @@ func LossGuard(c config.Config) lossguard.Limits {
 	}
 }
 
-// Identity names the source, so that the loss guard ignores the sizes of another one.
+// SourceIdentity identifies the cluster or the manifest folders that provide the objects. The loss guard ignores object counts that it
+// stored for a different source.
 func Identity(c config.Config) string {
 	if c.Kubeconfig != "" {
 		return "cluster " + c.Kubeconfig + " " + strings.Join(c.Namespaces, ",")
@@ -234,17 +236,17 @@ func Identity(c config.Config) string {
 	return "manifests " + strings.Join(c.Manifests, ",")
 }
 
-// FolderSigns translates the health of folders for the loss guard.
+// FolderSigns converts the health of the manifest folders into the input of the loss guard.
 func FolderSigns(h manifests.Health) lossguard.Signs {
 	return lossguard.Signs{Healthy: h.Healthy, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
 }
 
-// ClusterSigns translates the health of a cluster for the loss guard.
+// ClusterSigns converts the health of the cluster connection into the input of the loss guard.
 func ClusterSigns(h kubewatch.Health) lossguard.Signs {
 	return lossguard.Signs{Healthy: h.Healthy && h.Kubeconfig == "", Elsewhere: true, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
 }
 
-// Secrets are those that are read whatever the namespaces: the default certificates, and the keys of the webhook.
+// Secrets returns the Secrets that the daemon reads even outside the watched namespaces: the default certificates and the webhook's keys.
 func Secrets(c config.Config) []snapshot.Key {
 	var keys []snapshot.Key
 	for _, text := range append(c.ClassCertificates(), c.DefaultCertificate, c.Webhook.WatchedSecret()) {
@@ -255,8 +257,9 @@ func Secrets(c config.Config) []snapshot.Key {
 	return keys
 }
 
-// Build gives the options of the translation. The addresses that are refused because they are the host's own
-// or the API server's change, and are not among them: Builder.RefuseAddresses.
+// BuildOptions returns the options for building the routing model from Kubernetes objects.
+// Upstreams must not point to this host or to the API server. Those addresses change at run time, so the caller passes them separately
+// to Builder.RefuseAddresses.
 func Build(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	return withServices(c, compose.Options{
@@ -305,12 +308,12 @@ func objectKeys(names ...string) []snapshot.Key {
 	return keys
 }
 
-// vips are the addresses that the edge hosts share.
+// vips returns the virtual IP addresses that the edge hosts share.
 func vips(v config.VIP) []netip.Addr {
 	var all []netip.Addr
 	for _, group := range v.All() {
 		for _, a := range group.Addresses {
-			if p, err := config.ParseVIP(a); err == nil { // config has parsed them
+			if p, err := config.ParseVIP(a); err == nil { // the config package has already validated the address
 				all = append(all, p.Addr())
 			}
 		}
@@ -318,7 +321,7 @@ func vips(v config.VIP) []netip.Addr {
 	return all
 }
 
-// publicAddresses are those of the configuration at which clients or other hosts reach a gateway of the edge.
+// publicAddresses returns the configured IP addresses at which clients or other hosts reach the edge hosts. It skips DNS names.
 func publicAddresses(c config.Config) []netip.Addr {
 	var all []netip.Addr
 	for _, text := range slices.Concat(c.Publish.Addresses, classAddresses(c), c.Gossip.Peers) {
@@ -334,7 +337,7 @@ func publicAddresses(c config.Config) []netip.Addr {
 	return all
 }
 
-// gatewayPorts are those at which the edge hosts accept requests: they have the same listeners.
+// gatewayPorts returns the ports on which the edge hosts accept requests. All edge hosts have the same listeners.
 func gatewayPorts(c config.Config) []uint16 {
 	settings := Settings(c)
 	ports := []uint16{settings.RedirectPort}

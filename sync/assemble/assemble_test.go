@@ -49,7 +49,7 @@ func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 	}
 }
 
-// TestDefaultsRender: what config accepts by default, nginxconf accepts, too.
+// TestDefaultsRender checks that the default configuration produces an nginx.conf.
 func TestDefaultsRender(t *testing.T) {
 	c := configured(t)
 	m := &model.Model{Settings: Settings(c), Listeners: Listeners(c)}
@@ -68,7 +68,8 @@ func TestDefaultsRender(t *testing.T) {
 	}
 }
 
-// TestTheLongestRuntimeDirRenders: config's limit keeps every socket within what the kernel takes.
+// TestTheLongestRuntimeDirRenders checks that, with the longest allowed runtimeDir (80 bytes), every Unix socket path stays within the
+// kernel's limit of 107 bytes.
 func TestTheLongestRuntimeDirRenders(t *testing.T) {
 	c := configured(t)
 	c.RuntimeDir = "/" + strings.Repeat("r", 79)
@@ -143,7 +144,7 @@ func TestMakeFolders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 {
+	for range 2 { // the second call finds existing folders
 		if err := MakeFolders(c, p, worker); err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +165,7 @@ func TestMakeFolders(t *testing.T) {
 	}
 }
 
-// TestShare: the group may write where the folder hands its group on, and nowhere else.
+// TestMakeGroupWritable checks that only a folder with the set-group-ID bit becomes writable for its group.
 func TestShare(t *testing.T) {
 	dir := t.TempDir()
 	for mode, want := range map[os.FileMode]os.FileMode{0o750: 0o750, os.ModeSetgid | 0o750: os.ModeSetgid | 0o770, os.ModeSetgid | 0o770: os.ModeSetgid | 0o770} {
@@ -224,7 +225,7 @@ func TestCheckBinary(t *testing.T) {
 func TestOwnAddresses(t *testing.T) {
 	own, err := OwnAddresses()
 	if err != nil || slices.Contains(own, netip.MustParseAddr("127.0.0.1")) {
-		t.Errorf("own addresses %v, %v; loopback has a rule of its own", own, err)
+		t.Errorf("own addresses %v, %v; want no loopback address", own, err)
 	}
 }
 
@@ -239,7 +240,8 @@ func TestOpenFiles(t *testing.T) {
 	}
 }
 
-// TestUpstreamDefaults: what the configuration says by default is what the model means by zero.
+// TestUpstreamDefaults checks that the default retry budget, ejection and retry conditions become zero values in the model, and that
+// other configured values are passed on.
 func TestUpstreamDefaults(t *testing.T) {
 	c := configured(t)
 	usual := compose.Defaults{
@@ -247,7 +249,7 @@ func TestUpstreamDefaults(t *testing.T) {
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
 	}
 	if diff := cmp.Diff(usual, Build(c).Defaults); diff != "" {
-		t.Errorf("of an empty file (-want +got):\n%s", diff)
+		t.Errorf("default configuration (-want +got):\n%s", diff)
 	}
 	if p := Build(c).Settings.DefaultProfile; p != (model.Profile{}) {
 		t.Errorf("default profile %+v", p)
@@ -270,11 +272,11 @@ func TestUpstreamDefaults(t *testing.T) {
 		t.Errorf("profile %+v", p)
 	}
 	if Build(c).Settings.StrictAnswers {
-		t.Error("answers are checked though nobody asked for it")
+		t.Error("strict validation of responses is on by default")
 	}
 	u.StrictAnswers = true
 	if !Build(c).Settings.StrictAnswers {
-		t.Error("answers are not checked though it was asked for")
+		t.Error("strict validation of responses is off although it is configured")
 	}
 	u.Eject = false
 	if e := Build(c).Defaults.Ejection; !cmp.Equal(e, model.Ejection{Off: true}) {

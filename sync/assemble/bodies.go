@@ -13,12 +13,14 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// PlaceBodies makes nginx keep large bodies and cached answers on disk. nginx.conf names folders in the runtime directory, which is in memory, and these become
-// links to p.Bodies. Whoever starts nginx calls it. A running nginx that may not write there keeps its folders until it restarts. If the
-// workers cannot reach p.Bodies, the folders stay in memory, and the error wraps ErrBodies.
+// PlaceBodies makes nginx store large bodies and cached responses on disk. nginx.conf names folders in the runtime directory, which is
+// in memory, so PlaceBodies replaces these folders with symlinks into p.Bodies.
+//
+// Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
+// restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
 func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" {
-		// The workers only pass through; the files there have their own modes.
+		// Give the state directory to the workers' group so that they can traverse it. Its files are protected by their own modes.
 		if err := os.Chown(filepath.Dir(p.Bodies), -1, worker.GID); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}
@@ -29,8 +31,8 @@ func PlaceBodies(p Paths, worker Account) error {
 	return place(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
 }
 
-// PlaceCache links the folders of the response cache for an nginx that an older release has started. It does nothing unless that nginx
-// has its bodies on disk: otherwise it may not write there.
+// PlaceCache moves the response cache to disk for a running nginx that an older release started. It does so only if that nginx already
+// stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
 func PlaceCache(p Paths) error {
 	if info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0])); err == nil && info.Mode()&fs.ModeSymlink != 0 {
 		return place(p, Account{}, nginxconf.CacheFolders())
@@ -38,6 +40,7 @@ func PlaceCache(p Paths) error {
 	return nil
 }
 
+// linkFoldersToDisk creates each folder in p.Bodies, and replaces the folder of the same name in p.Temp with a symlink to it.
 func place(p Paths, worker Account, folders []string) error {
 	for _, kind := range folders {
 		target := filepath.Join(p.Bodies, kind)
@@ -53,7 +56,7 @@ func place(p Paths, worker Account, folders []string) error {
 		if now, err := os.Readlink(link); err == nil && now == target {
 			continue
 		}
-		// Bodies in it have no name, because nginx holds them open. Cached answers are lost.
+		// Removing the old folder is safe for bodies, because nginx holds them as open, unlinked files. Cached responses are lost.
 		if err := os.RemoveAll(link); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}
@@ -67,7 +70,7 @@ func place(p Paths, worker Account, folders []string) error {
 // ErrBodies reports that large bodies stay in memory.
 var ErrBodies = errors.New("request bodies too large for memory are not kept on disk")
 
-// reaches reports whether the account may pass through all folders of a path. The zero Account is this process.
+// canTraverse reports whether the account has execute permission on path and all its parents. The zero Account means this process.
 func reaches(a Account, path string) bool {
 	if a.User == "" {
 		return unix.Access(path, unix.X_OK) == nil

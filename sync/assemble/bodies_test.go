@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// places makes the folders that PlaceBodies finds.
+// makeTestPaths creates temporary state and runtime folders, which PlaceBodies expects to exist.
 func places(t *testing.T) Paths {
 	t.Helper()
 	dir := t.TempDir()
@@ -25,7 +25,8 @@ func places(t *testing.T) Paths {
 	return p
 }
 
-// TestPlaceBodies: what nginx writes where nginx.conf says lies on disk, also where an earlier nginx had made the folders itself.
+// TestPlaceBodies checks that files written to nginx's temporary folders (p.Temp, in memory) end up in p.Bodies (on disk).
+// This must also work if an earlier nginx has already created one of the folders.
 func TestPlaceBodies(t *testing.T) {
 	p := places(t)
 	if err := os.Mkdir(filepath.Join(p.Temp, "client_body"), 0o700); err != nil {
@@ -46,7 +47,7 @@ func TestPlaceBodies(t *testing.T) {
 	}
 }
 
-// TestPlaceBodiesOutOfReach: workers who cannot pass through to the disk keep the folders that they can write.
+// TestPlaceBodiesWithoutAccess checks that no symlinks are created if nginx's workers cannot access the folder on disk.
 func TestPlaceBodiesOutOfReach(t *testing.T) {
 	p := places(t)
 	if err := os.Chmod(filepath.Dir(filepath.Dir(p.Bodies)), 0o700); err != nil {
@@ -54,14 +55,15 @@ func TestPlaceBodiesOutOfReach(t *testing.T) {
 	}
 	err := PlaceBodies(p, Account{User: "stranger", UID: 4711, GID: os.Getegid()})
 	if os.Geteuid() == 0 && !errors.Is(err, ErrBodies) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error that the bodies stay in memory", err)
 	}
 	if links, _ := filepath.Glob(p.Temp + "/*"); len(links) != 0 {
-		t.Errorf("%v", links)
+		t.Errorf("unexpected symlinks: %v", links)
 	}
 }
 
-// TestPlaceCache: after an upgrade, the cache of a running nginx goes where its bodies are, although nginx -t has made the folders in memory.
+// TestPlaceCache simulates an upgrade while nginx runs, in which `nginx -t` has already created the cache folder in memory.
+// The cache must move to disk only if nginx already stores its bodies there.
 func TestPlaceCache(t *testing.T) {
 	for _, onDisk := range []bool{false, true} {
 		p, zone := places(t), nginxconf.CacheFolders()[0]

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// ingressSource says which Ingresses are served, and with which defaults.
+// ingressSource returns the settings for translating Ingresses: which Ingress classes are served, and the defaults of each class.
 func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	source := sourceWithoutClasses(c, acme)
 	source.Mappings = mappings(c)
@@ -26,6 +26,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 		for _, name := range class.Except {
 			listed.Except = append(listed.Except, objectKeys(name)...)
 		}
+		// A class can have its own version of the configuration, which overrides the global defaults for its Ingresses.
 		if own := c.OfClass[class.Name]; own != nil {
 			listed.Defaults = new(sourceWithoutClasses(*own, acme))
 			listed.Defaults.AnnotationDefaults = own.ClassAnnotations(c)
@@ -62,7 +63,7 @@ func sourceWithoutClasses(c config.Config, acme claim.ACME) ingress.Source {
 	}
 }
 
-// classes are those with addresses of their own.
+// classesWithAddresses returns the Ingress classes that have their own IP addresses, sorted by name.
 func classes(c config.Config) model.Classes {
 	var all model.Classes
 	for _, class := range c.IngressClasses {
@@ -74,7 +75,7 @@ func classes(c config.Config) model.Classes {
 			DefaultCertificate: model.CertificateID(cmp.Or(class.DefaultCertificate, c.DefaultCertificate)),
 		}
 		for _, text := range class.PublishAddresses {
-			if a, err := netip.ParseAddr(text); err == nil { // the others are DNS names
+			if a, err := netip.ParseAddr(text); err == nil { // skip DNS names
 				own.Published = append(own.Published, a)
 			}
 		}
@@ -84,7 +85,7 @@ func classes(c config.Config) model.Classes {
 	return all
 }
 
-// classAddresses are all addresses by which clients reach the listed classes, as texts.
+// classAddresses returns the IP addresses and DNS names at which clients reach the configured Ingress classes.
 func classAddresses(c config.Config) []string {
 	var all []string
 	for _, class := range c.IngressClasses {
@@ -118,6 +119,7 @@ func classPolicies(c config.Config) map[string][]edgepolicy.Default {
 	return byClass
 }
 
+// classPortMaps returns each class's ConfigMaps that map TCP and UDP ports to Services (ingress-nginx's tcp-services and udp-services).
 func classPortMaps(c config.Config) []services.ClassPortMaps {
 	var all []services.ClassPortMaps
 	for _, class := range c.IngressClasses {

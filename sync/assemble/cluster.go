@@ -11,7 +11,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// HomeWatch says what the daemon reads of the cluster that provides its routes. A source with these settings writes no files.
+// HomeWatch returns the settings for watching the home cluster, which is the cluster that provides the routes.
+// They contain no state paths, so a watcher with these settings writes no files.
 func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 	read := kubewatch.Config{
 		Kubeconfig: kubeconfig, Version: version,
@@ -24,8 +25,8 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 	return read
 }
 
-// ClusterHealth translates the health of a cluster for the status. An unusable kubeconfig or a forbidden read counts as unhealthy, because
-// what is served may be outdated.
+// ClusterHealth converts the health of a cluster connection for the status. An unusable kubeconfig or a forbidden read counts as
+// unhealthy, because the served state may be outdated. h.Kubeconfig is the error message about the kubeconfig, or empty.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	var errs []string
 	for _, e := range append([]string{h.LastError, h.Kubeconfig}, h.Forbidden...) {

@@ -31,7 +31,8 @@ func TestClusterHealth(t *testing.T) {
 }
 
 // TestOnlyTheConnectionInUseSetsTheGrade covers a host whose kubeconfig was replaced. The host reads the cluster with the previous
-// kubeconfig until the new one works, which can take many seconds in a large cluster. That must not move its addresses.
+// kubeconfig until the new one works, which can take many seconds in a large cluster. Its health grade must stay Current meanwhile,
+// because a worse grade would move its virtual IP addresses to another host.
 func TestOnlyTheConnectionInUseSetsTheGrade(t *testing.T) {
 	const damaged = "the kubeconfig is not YAML"
 	for name, c := range map[string]struct {

@@ -9,12 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ShareErrorQueue creates the file through which nginx passes on its messages about requests, and replaces a link in its place. The
-// proxy's user must be able to write it, but the daemon may not chown (SystemCallFilter=). So the folder protects it, not its mode.
+// ShareErrorQueue creates the file to which nginx writes its error messages about requests, for the daemon to read.
+//
+// nginx's user must be able to write the file, but systemd's SystemCallFilter= forbids the daemon to call chown. So the file is
+// world-writable, and the permissions of its folder keep other users out.
 func ShareErrorQueue(path string) error {
 	const mode = 0o666
-	const flags = os.O_CREATE | os.O_WRONLY | os.O_APPEND | unix.O_NOFOLLOW | unix.O_NONBLOCK // root follows no link of the workers' user
+	// The workers' user can write to the folder. O_NOFOLLOW keeps root from following a symlink that this user has created.
+	const flags = os.O_CREATE | os.O_WRONLY | os.O_APPEND | unix.O_NOFOLLOW | unix.O_NONBLOCK
 	f, err := os.OpenFile(path, flags, mode)
+	// Replace another user's file, a symlink (ELOOP), or a FIFO or socket (ENXIO).
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) {
 		if err := os.Remove(path); err != nil {
 			return fmt.Errorf("replace a file of somebody else: %w", err)
@@ -26,7 +30,7 @@ func ShareErrorQueue(path string) error {
 	}
 	err = f.Chmod(mode)
 	if info, statErr := f.Stat(); statErr == nil && info.Mode().Perm() == mode {
-		err = nil // its owner has done it
+		err = nil // Chmod fails on another user's file, but the mode is already right
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("share the queue of nginx's messages: %w", err)

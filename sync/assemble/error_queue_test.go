@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestShareErrorQueue: whoever made the file, daemon and workers write to it.
+// TestShareErrorQueue checks that the file for nginx's error messages gets mode 0666, whether or not it already exists.
+// The daemon and nginx's workers run as different users, and both write to it.
 func TestShareErrorQueue(t *testing.T) {
 	p := places(t)
 	for range 2 {
@@ -19,14 +20,15 @@ func TestShareErrorQueue(t *testing.T) {
 	}
 	info, err := os.Stat(p.ErrorQueue)
 	if err != nil || info.Mode().Perm() != 0o666 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("got %v, %v; want a file with mode 0666", info, err)
 	}
 }
 
-// TestRootGivesNoLinkAway: the folder is the workers' own, and what they have put there leads root nowhere.
+// TestShareErrorQueueDoesNotFollowSymlinks puts a symlink in place of the file, as nginx's workers could because they own the folder.
+// Root must not change the owner or the mode of the link's target.
 func TestRootGivesNoLinkAway(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root gives files away")
+		t.Skip("only root can change the owner of a file")
 	}
 	p, kept := places(t), filepath.Join(t.TempDir(), "kept")
 	if err := errors.Join(os.WriteFile(kept, nil, 0o600), os.Symlink(kept, p.ErrorQueue)); err != nil {
@@ -37,6 +39,6 @@ func TestRootGivesNoLinkAway(t *testing.T) {
 	}
 	var s unix.Stat_t
 	if err := unix.Stat(kept, &s); err != nil || s.Uid != 0 || s.Mode&0o777 != 0o600 {
-		t.Errorf("what a link led to belongs to %d, mode %o, %v", s.Uid, s.Mode, err)
+		t.Errorf("the symlink's target has owner %d, mode %o, %v", s.Uid, s.Mode, err)
 	}
 }

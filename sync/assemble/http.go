@@ -13,6 +13,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// httpSettings returns nginx's global settings for headers, logging, compression, TLS and keep-alive.
 func httpSettings(c config.Config) *model.HTTPSettings {
 	h := c.Headers
 	t := c.TLS
@@ -23,7 +24,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 	if !t.SessionCache {
 		t.SessionCacheSize = 0
 	}
-	format, _ := model.ParseLogFormat(c.AccessLog.Template) // config has parsed it
+	format, _ := model.ParseLogFormat(c.AccessLog.Template) // the config package has already validated the template
 	return &model.HTTPSettings{
 		HeaderBufferBytes: int64(c.HTTP.HeaderBufferSize), HeaderTimeout: time.Duration(c.HTTP.HeaderTimeout),
 		LargeHeaderBuffers: c.HTTP.LargeHeaderBuffers, LargeHeaderBufferBytes: int64(c.HTTP.LargeHeaderBufferSize),
@@ -50,7 +51,7 @@ func compression(c config.Gzip) model.Compression {
 	return model.Compression{Level: c.Level, MinBytes: int64(c.MinLength), Types: c.Types}
 }
 
-// globalRules returns nil if there are none.
+// globalRules returns the rules that apply to all routes, such as block lists and response headers. It returns nil if there are none.
 func globalRules(c config.Config) *model.GlobalRules {
 	r := &model.GlobalRules{
 		Clients:    model.NewClients(nil, c.Block.CIDRs),
@@ -74,7 +75,7 @@ func accessLog(c config.Config) string {
 	return c.AccessLog.Path
 }
 
-// parseAll reads a list that config has checked.
+// parseAll parses each text. It ignores errors, because the config package has already validated the texts.
 func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 	var all []T
 	for _, text := range texts {
@@ -85,18 +86,20 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 	return all
 }
 
-// defaultProfile has the default buffers, so that an Ingress without annotations needs no profile of its own.
+// defaultProfile returns the profile (the buffer and retry settings in nginx.conf) of routes that override nothing.
+// It includes the configured annotation defaults, so that an Ingress without annotations needs no profile of its own.
 func defaultProfile(c config.Config) model.Profile {
 	p := profile(c.Upstreams)
 	if values, _ := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
 		compose.TuneProfile(&p, values.Proxying)
 	}
-	p.RequestUnbuffered = false // the proxy knows streaming profiles by name, and this one has none
+	// The proxy recognises a profile that streams request bodies by its name, and the default profile has no name.
+	p.RequestUnbuffered = false
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p
 }
 
-// WarnOfLacks reports what a ConfigMap asks of a proxy that cannot do it.
+// WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
 func WarnOfLacks(r *configmap.Result, can nginxproc.Features) {
 	if r.Config.Brotli.Enabled && can.Brotli == "" {
 		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)

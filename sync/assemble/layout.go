@@ -8,20 +8,20 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Machine is what was found on this host.
+// Machine describes the nginx installation of this host, and the files that Prepare has created for it.
 type Machine struct {
-	Version           string // of nginx
+	Version           string // nginx's version
 	Features          nginxproc.Features
 	Modules           []string
 	LuaPath, LuaCPath string
-	LuaDir, LuaBuild  string // of the Lua files that were written
-	Worker            Account
-	OpenFiles         int
-	CAPaths           string // see nginxconf.Layout
+	LuaDir, LuaBuild  string  // the folder and the build ID of headgate's Lua files
+	Worker            Account // the user of nginx's workers
+	OpenFiles         int     // worker_rlimit_nofile, or 0 to keep the inherited limit
+	CAPaths           string  // $SSL_CERT_FILE and $SSL_CERT_DIR, joined by ":"
 	Certificate       defaultcert.Files
 }
 
-// Layout is what nginx.conf needs to know about this host.
+// Layout returns the host-specific values for rendering nginx.conf: paths, modules and the workers' user.
 func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	format := nginxconf.AccessLogCombined
 	if c.AccessLog.Format == config.JSONLines {
@@ -29,11 +29,12 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	}
 	pid := p.PID
 	if c.Proxy.Mode == config.External {
-		// The path is on nginx's command line instead. The daemon's nginx -t would write the file, and its user may not.
+		// In external mode, systemd starts nginx and the PID file is set on the command line. If nginx.conf named the file, the daemon's
+		// `nginx -t` would try to write it, which the daemon's user may not do.
 		pid = ""
 	}
 	return nginxconf.Layout{
-		Daemon:         c.Proxy.Mode == config.External, // nginx heeds USR2 and WINCH then
+		Daemon:         c.Proxy.Mode == config.External, // nginx handles the upgrade signals USR2 and WINCH when daemonized
 		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, NoThreads: m.Features.NoThreads, Modules: m.Modules, NginxVersion: m.Version,
 		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
 		User: m.Worker.User, Group: m.Worker.Group,
@@ -47,12 +48,13 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	}
 }
 
-// Firewall says what the proxy of a layout has of ModSecurity, and how the configuration uses it.
+// Firewall returns the options of the web application firewall: whether ModSecurity and its Core Rule Set are installed, and how they
+// are configured.
 func Firewall(c config.Config, l nginxconf.Layout) filter.FirewallOptions {
 	return filter.FirewallOptions{
 		HasModule: l.ModSecurity != "", HasCoreRules: l.CoreRules != "", Required: c.ModSecurity.Required, Block: c.ModSecurity.Block,
 	}
 }
 
-// ProxyUnit runs nginx when proxy.mode is external.
+// ProxyUnit is the systemd unit that runs nginx when proxy.mode is external.
 const ProxyUnit = "headgate-proxy.service"

@@ -22,17 +22,19 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Account is whom the proxy's workers run as. The zero value leaves it to nginx: it does not run as root.
+// Account is the Unix user of nginx's workers. The zero value means that nginx does not start as root, and so does not switch users.
 type Account struct {
 	User, Group string
 	UID, GID    int
 }
 
-// accounts are the users that distributions make for nginx, tried in this order.
+// defaultWorkerUsers lists the users that Linux distributions create for nginx, in order of preference.
 func accounts() []string { return []string{"www-data", "nginx", "nobody"} }
 
-// Worker finds the account of nginx's workers: the configured one, which must exist, or the distribution's. If the daemon is not root, nginx
-// is not either, and the result is the zero value.
+// LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
+//
+// If the daemon is not root, the result is the zero value, unless proxy.user is set and the proxy is external. An external proxy is
+// started by systemd, and a managed proxy by the daemon.
 func Worker(c config.Config) (Account, error) {
 	if os.Geteuid() != 0 && (c.Proxy.Mode == config.Managed || c.Proxy.User == "") {
 		return Account{}, nil
@@ -62,24 +64,24 @@ func Worker(c config.Config) (Account, error) {
 	return Account{}, fmt.Errorf("none of the users %v exists on this host: write proxy.user", names)
 }
 
-// MakeFolders creates the folders of daemon and proxy, so that the workers reach theirs and nobody else reaches the sockets. Existing ones
-// only get their mode.
+// MakeFolders creates the state and runtime folders. Their permissions let nginx's workers use their own folders, and keep other users
+// away from the sockets. Existing folders keep their contents.
 func MakeFolders(c config.Config, p Paths, worker Account) error {
 	type folder struct {
-		key    string // of the configuration
+		key    string // the configuration key to name in errors
 		path   string
 		mode   fs.FileMode
-		worker bool // belongs to the workers' user
+		worker bool
 	}
 	folders := []folder{
 		{"stateDir", c.StateDir, 0o750, false},
-		{"runtimeDir", c.RuntimeDir, 0o755, false}, // workers pass through
+		{"runtimeDir", c.RuntimeDir, 0o755, false}, // the workers must be able to traverse it
 		{"runtimeDir", p.Lua, 0o755, false},
 		{"runtimeDir", p.ProxyDir, 0o750, true}, // nginx makes its sockets world-writable: the folder protects them
 		{"runtimeDir", p.Temp, 0o700, true},
 	}
 	if c.Proxy.Mode == config.External {
-		folders = append(folders, folder{"stateDir", p.Bodies, 0o750, true}) // see PlaceBodies, which makes it for a managed proxy
+		folders = append(folders, folder{"stateDir", p.Bodies, 0o750, true}) // for a managed proxy, PlaceBodies creates it
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
@@ -91,11 +93,11 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 					return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
 				}
 			}
-			continue // it exists, and was made by a user who may
+			continue // without root, keep the mode and the owner of the folder
 		}
 		err := os.Chmod(f.path, f.mode)
 		if errors.Is(err, unix.EROFS) {
-			continue // it is read-only now; its users report what they cannot store
+			continue // the file system is read-only; each component reports its own write errors
 		}
 		if err != nil {
 			return fmt.Errorf("%s: protect the folder: %w", f.key, err)
@@ -109,9 +111,11 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 	return nil
 }
 
-// share makes a folder writable for its group if the parent has the set-group-ID bit, as in the package, where nginx is another user of that
-// group. systemd must not create these folders (RuntimeDirectory=, StateDirectory=): as root it would chown whatever a link of the daemon's
-// user points to.
+// makeGroupWritable gives a folder's group full access if the folder has inherited the set-group-ID bit. That is the case in a
+// packaged installation, where nginx and the daemon are different users of one group.
+//
+// systemd must not create these folders (RuntimeDirectory=, StateDirectory=). The daemon's user could replace a folder with a symlink,
+// and systemd would then chown the link's target as root.
 func share(path string) error {
 	const group = 0o070
 	info, err := os.Stat(path)
@@ -120,12 +124,14 @@ func share(path string) error {
 	}
 	err = os.Chmod(path, info.Mode()|group)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil // nginx's own, or the daemon's unit, which may not (RestrictSUIDSGID=): 'proxy bootstrap' does it
+		// Either nginx owns the folder, or RestrictSUIDSGID= forbids the chmod in the daemon's unit.
+		// In the second case, `headgate proxy bootstrap` sets the mode.
+		return nil
 	}
 	return err
 }
 
-// CheckBinary says what is wrong with proxy.binary, before it is run; "" is nothing to check.
+// CheckBinary returns an error unless path, the value of proxy.binary, is empty or an executable file.
 func CheckBinary(path string) error {
 	if path == "" {
 		return nil
@@ -143,8 +149,8 @@ func CheckBinary(path string) error {
 	return nil
 }
 
-// Host reports what this host lacks. It tests IPv6 with a socket, because /proc/net/if_inet6 also exists, empty, where IPv6 is only turned off
-// on the interfaces.
+// DetectHost reports whether the kernel lacks IPv6. It opens a socket to find out. /proc/net/if_inet6 is no good test, because that
+// file is empty if IPv6 is supported but turned off on the interfaces.
 func Host() config.Host {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -154,8 +160,8 @@ func Host() config.Host {
 	return config.Host{}
 }
 
-// Search says where to look for the proxy. If several are installed, the one that Prepare chose since the last boot is preferred, because
-// another one would not understand the running configuration.
+// NginxSearch returns the options for finding the nginx binary. If several are installed, the search prefers the binary that Prepare
+// has recorded since the last boot, because a different binary would not understand the running configuration.
 func Search(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
 	if text, err := account.ReadOwned(PathsOf(c).Binary); err == nil {
@@ -164,7 +170,7 @@ func Search(c config.Config) nginxproc.Search {
 	return s
 }
 
-// Prepare puts on disk what nginx needs before it can start: folders, the default certificate, the Lua files.
+// Prepare creates the files that nginx needs before it can start: folders, the default certificate and the Lua code.
 func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Time) (Machine, error) {
 	var m Machine
 	var err error
@@ -204,11 +210,11 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 // LogDir is the only folder in which the packaged units may write log files.
 const LogDir = "/var/log/headgate"
 
-// spareFiles are what a worker opens besides connections: logs, listeners, temporary files.
+// spareFiles is the number of file descriptors that a worker needs for logs, listeners and temporary files.
 const spareFiles = 1024
 
-// OpenFiles is worker_rlimit_nofile of a managed proxy: two for each connection (client and upstream), as
-// far as this process may give them. An external proxy has its limit from its unit: 0.
+// OpenFilesLimit returns worker_rlimit_nofile for a managed proxy: WantedFiles, capped at this process's hard limit.
+// It returns 0 for an external proxy, which gets its limit from its systemd unit.
 func OpenFiles(c config.Config) int {
 	if c.Proxy.Mode == config.External {
 		return 0
@@ -220,11 +226,11 @@ func OpenFiles(c config.Config) int {
 	return int(min(uint64(WantedFiles(c)), limit.Max)) //nolint:gosec // config keeps it positive, and the wanted number fits
 }
 
-// WantedFiles is what one worker opens when all its connections are in use.
+// WantedFiles returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.
 func WantedFiles(c config.Config) int { return 2*c.Proxy.WorkerConnections + spareFiles }
 
-// OwnAddresses are those of this host's interfaces as they are now, without loopback (which has a rule of its
-// own): no upstream may point the gateway at itself.
+// OwnAddresses returns the current IP addresses of this host's interfaces. Upstreams must not use them, because the gateway would
+// proxy to itself. Loopback addresses are left out, because upstreams.allowLoopback controls them separately.
 func OwnAddresses() ([]netip.Addr, error) {
 	list, err := net.InterfaceAddrs()
 	if err != nil {

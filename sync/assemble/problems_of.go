@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ProblemsOf picks the first 20 problems of one object from a sorted list.
+// ProblemsOf returns up to 20 problems (errors and warnings) of one Kubernetes object. The list must be sorted by problem.Compare.
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const most = 20
 	at, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}, problem.Compare)

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/reach"
 )
 
-// Reach gives the options of the planner.
+// ReachOptions returns the options for planning how this host reaches pods, for example through IP routes or VXLAN.
 func Reach(c config.Config) reach.Options {
 	r := c.Reach
 	o := reach.Options{

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// withServices adds the sources of TCP and UDP services that the configuration turns on.
+// withServices adds the options for TCP and UDP traffic: Services of type LoadBalancer, ingress-nginx's tcp-services and udp-services
+// ConfigMaps, the virtual IP of the Kubernetes control plane, and the reserved ports.
 func withServices(c config.Config, o compose.Options) compose.Options {
 	if l := c.LoadBalancer; l.Enabled() {
 		o.Sources = append(o.Sources, services.LoadBalancers{Class: l.Class, WithoutClass: l.WithoutClass})
@@ -28,6 +29,7 @@ func withServices(c config.Config, o compose.Options) compose.Options {
 	return o
 }
 
+// hostPorts lists the ports that headgate uses itself or that the administrator has reserved, each with its configuration key.
 func hostPorts(c config.Config) []compose.HostPort {
 	ports := []compose.HostPort{
 		{Port: c.Gossip.Listen.Port(), Setting: "gossip.listen"},

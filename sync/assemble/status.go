@@ -18,21 +18,21 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// Reports is what the components report about themselves at one time.
+// Reports holds the current state of the daemon's components. Status turns it into the data that `headgate status` shows.
 type Reports struct {
 	Loop        reconcile.Status
 	Process     nginxproc.Condition
-	LogRevision uint64 // newest in the state log
+	LogRevision uint64 // the newest revision in the state log, the file that stores the state pushed to nginx
 	LogBytes    int64  // length of the state log
-	// MasterEnded is true if the master that the proxy has last reported no longer runs.
+	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
-	// Logged is what the state log holds, while it alone is served.
+	// Logged summarises the state log. It is used after a restart, while nginx serves the stored state because no new state is built yet.
 	Logged lastgood.State
 	Checks healthcheck.Stats
 	Guard  lossguard.Condition
 }
 
-// Status adds what was reported to base, which holds what never changes and the source's health.
+// Status adds the components' reports to base. The caller fills base with the constant fields and the health of the object source.
 func Status(base admin.Status, t Reports) admin.Status {
 	s := StatusWithoutCertificates(base, t)
 	if result := t.Loop.Result; result != nil {
@@ -41,13 +41,13 @@ func Status(base admin.Status, t Reports) admin.Status {
 	return s
 }
 
-// StatusWithoutCertificates is for callers that look at the host's health every second. Listing 5,000 certificates allocates 320 KB.
+// StatusWithoutCertificates is a cheaper Status for callers that poll every second. Listing 5,000 certificates would allocate 320 KB.
 func StatusWithoutCertificates(base admin.Status, t Reports) admin.Status {
 	s := base
 	l := t.Loop
 	s.Source.Synced = l.Synced
 	s.Revision = admin.Revision{Desired: l.Desired, Applied: l.Applied}
-	if l.LastKnownGood { // the loop has made nothing yet; the proxy loaded it from the state log
+	if l.LastKnownGood { // nothing has been built yet, so the proxy serves the contents of the state log
 		s.Revision = admin.Revision{Desired: l.Proxy.Revision, Applied: l.Proxy.Revision}
 		s.LastKnownGoodState = &admin.LastKnownGoodState{Revision: l.Proxy.Revision, Pushed: t.Logged.Pushed}
 		s.Counts = admin.Counts{
@@ -87,7 +87,7 @@ func checks(h healthcheck.Stats) admin.Health {
 	}
 }
 
-// allDown names the upstreams of which every peer that could get new requests is down.
+// upstreamsAllDown returns the IDs of the upstreams in which every endpoint (peer) is down, not counting draining endpoints.
 func allDown(list sorted.List[*compose.Check]) []string {
 	var ids []string
 	for c := range list.All() {
@@ -115,7 +115,7 @@ func guard(c lossguard.Condition) admin.LossGuard {
 	return out
 }
 
-// Held says what a guard holds.
+// Held converts a report of the loss guard for the status. The loss guard holds back deletions when many objects vanish at once.
 func Held(r lossguard.Report) *admin.Held {
 	return &admin.Held{
 		Since: r.Since, Until: r.Until, Why: r.Why, Withheld: r.Withheld, Before: admin.Amount(r.Before), Now: admin.Amount(r.Now),
@@ -148,7 +148,7 @@ func proxy(mode string, t Reports) admin.Proxy {
 		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
 	}
 	if t.Process.Err != nil {
-		out.Error = t.Process.Err.Error() // says more than that nobody answers
+		out.Error = t.Process.Err.Error() // the process error is more specific than a connection error
 	} else if t.MasterEnded && out.Reachable {
 		out.Error = "headgate is starting a new one"
 	}
@@ -191,7 +191,8 @@ func counts(m *model.Model) admin.Counts {
 	return c
 }
 
-// withCertificates returns a list with those of the model added, but for those of which only "keep what you have" is known.
+// withCertificates returns existing plus the model's certificates. It skips entries marked Keep, which have no certificate data: their
+// Secret is invalid, and the proxy keeps its previous certificate.
 func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certificate {
 	out := slices.Grow(slices.Clip(own), len(m.Certificates))
 	for _, c := range m.Certificates {
@@ -202,7 +203,7 @@ func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certifica
 	return out
 }
 
-// Base is the part of the status that holds from the start.
+// BaseStatus returns the status fields that never change while the daemon runs.
 func Base(version string, pid int, now time.Time) admin.Status {
 	return admin.Status{Version: version, PID: pid, Started: now}
 }

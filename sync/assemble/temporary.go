@@ -10,7 +10,7 @@ import (
 func TemporaryFolder(prefix string) (string, error) {
 	parent := os.TempDir()
 	if len(parent) > 40 {
-		parent = "/tmp" // nginx creates sockets in the folder, and their paths have a limit
+		parent = "/tmp" // nginx creates Unix sockets in the folder, and a socket path may have at most 107 bytes
 	}
 	dir, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
