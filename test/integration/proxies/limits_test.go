@@ -12,10 +12,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// oneAtATime has a queue timeout that is longer than awaitCount waits, so only the client's leaving can empty the queue.
+// oneAtATime are Service annotations that allow one request at a time per pod, and queue the others. The queue timeout is longer than
+// the tests wait, so a request cannot leave the queue by timing out.
 const oneAtATime = `headgate.io/max-requests-per-peer: "1", headgate.io/queue: "5", headgate.io/queue-timeout: 1m`
 
-// slowPod holds each request for /slow until the test sends on release. For /stream, it sends one byte and then stays silent.
+// startSlowPod starts a backend that holds each request for /slow until the test sends on release. For /stream, it sends one byte and
+// then stays idle.
 func slowPod(t *testing.T) (address string, release chan<- struct{}) {
 	t.Helper()
 	released := make(chan struct{})
@@ -49,6 +51,7 @@ func (e edge) begin(t *testing.T, url string, via http.RoundTripper) (leave func
 	}
 }
 
+// When a client aborts, its queued request is dropped. A request that has reached the pod keeps counting against the limit.
 func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
@@ -56,7 +59,7 @@ func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 	limited := func(name, annotations string) string {
 		return flood.Application{Name: name, Backend: pod, ServiceAnnotations: oneAtATime, IngressAnnotations: annotations}.Manifests()
 	}
-	// Each of these routes is served by another kind of location.
+	// Each of these routes is served by a different kind of nginx location.
 	e.serve(t,
 		limited("plain", ""),
 		limited("profile", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`),
@@ -98,7 +101,8 @@ func TestASilentResponseEndsWhenItsClientLeaves(t *testing.T) {
 	})
 }
 
-// nginx discards the Lua coroutines of these requests, instead of resuming them.
+// When an HTTP/3 connection closes, nginx discards the Lua coroutines of its requests instead of resuming them. The requests must
+// still be removed from the queue.
 func TestAClosedHTTP3ConnectionLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
@@ -117,7 +121,8 @@ func TestAClosedHTTP3ConnectionLeavesTheQueue(t *testing.T) {
 	product.Must(t, e.client.Get(t.Context(), "https://app.test/").Expect(http.StatusOK))
 }
 
-// Two workers cannot share a limit of 1, so neither may keep a connection. That holds even if the pod ignores "Connection: close".
+// An idle connection can occupy a thread of the pod, so idle connections must stay within the concurrency limit too. With two workers
+// and a limit of 1, neither worker may keep a connection, even if the pod ignores "Connection: close".
 func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
 	t.Parallel()
 	pod := flood.Serve(t, "127.0.0.1", func(w http.ResponseWriter, _ *http.Request) {
@@ -132,7 +137,7 @@ func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
 		}
 	})
 	e := newEdge(t, 2)
-	// The limit is added while the proxy runs, so nginx.conf has no pool for it at first.
+	// Add the limit while nginx is running. At first, nginx.conf then lacks the upstream block without keepalive.
 	e.serve(t, flood.Application{Name: "app", Backend: pod}.Manifests())
 	e.Write("site.yaml", flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
 	master := e.Settle(t).Proxy.MasterPID
@@ -144,7 +149,8 @@ func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
 	}
 }
 
-// Requests to a Service with limits are served in a named location, where nginx itself does not check Content-Length.
+// Requests to a Service with a concurrency limit are served in a named location, where nginx does not check Content-Length. headgate
+// must enforce the default body limit of 1 MiB there itself.
 func TestTheBodyLimitHoldsForALimitedService(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)

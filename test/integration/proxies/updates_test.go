@@ -17,10 +17,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// updatable is a gateway with its own copies of nginx, a shared library and a Lua library, which a test can replace.
+// updatableGateway runs with private copies of the nginx binary, a shared library and a Lua library. Tests replace these files to
+// simulate a package update, after which headgate should test the new files and switch to a new nginx master process.
 type updatable struct {
 	edge
-	originals map[string]string // the content of each copy
+	originals map[string]string // the original content of each copy, by file name
 }
 
 const luaLibrary = "resty/lrucache.lua"
@@ -51,7 +52,7 @@ func newUpdatable(t *testing.T, autoUpgrade bool) updatable {
 	return u
 }
 
-// install replaces a file as a package manager does. The new file is the original with a prefix.
+// install replaces a file by renaming a new one over it, like a package manager. The new content is prefix followed by the original.
 func (u updatable) install(t *testing.T, name, prefix string) {
 	t.Helper()
 	path := u.Path(name)
@@ -60,7 +61,8 @@ func (u updatable) install(t *testing.T, name, prefix string) {
 	product.Must(t, os.Rename(path+".new", path))
 }
 
-// without returns Lua code that makes a worker report a feature as missing, as it does on an nginx with unknown structures.
+// luaWithoutFeature returns Lua code that makes a worker report a feature as unavailable. That happens in practice if headgate does
+// not recognize the C structures of a new nginx.
 func without(feature string) string {
 	return fmt.Sprintf(`package.preload["headgate.ffi.layout"] = function(name)
     local layout = dofile(package.searchpath(name, package.path))
@@ -77,6 +79,7 @@ const brokenTLS = `package.preload["ngx.ssl"] = function()
 end
 `
 
+// awaitCondition waits until the status has a health condition with this code and text. It then checks the matching metric.
 func (u updatable) awaitCondition(t *testing.T, code health.Code, metricReason, words string) {
 	t.Helper()
 	u.Await(t, string(code)+" with "+words, func(s admin.Status) bool {
@@ -87,7 +90,8 @@ func (u updatable) awaitCondition(t *testing.T, code health.Code, metricReason, 
 	}
 }
 
-// awaitSwitch sends requests until another master serves and no update is reported. It returns the PID of that master.
+// awaitNewMaster sends requests until a new nginx master has taken over and no update is pending or failed. It returns the new
+// master's PID.
 func (u updatable) awaitSwitch(t *testing.T, oldMaster int) int {
 	t.Helper()
 	return u.Await(t, "another master", func(s admin.Status) bool {
@@ -117,7 +121,7 @@ func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 	master := u.Status(t).Proxy.MasterPID
 	for _, name := range []string{"nginx", "cjson.so"} {
 		if strings.HasPrefix(u.originals[name], "#!") {
-			name = "cjson.so" // this proxy is started by a script, which it does not load
+			name = "cjson.so" // this "nginx" is only a wrapper script, so replacing it would trigger no upgrade
 		}
 		u.install(t, name, "")
 		master = u.awaitSwitch(t, master)
@@ -139,7 +143,7 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	u.expectCommand(t, "status", 0, "reboot")
 	u.expectCommand(t, "check", 1, "a trial worker")
 
-	u.ProxyIsKilled = true // the forced start leaves an alert in the log
+	u.ProxyIsKilled = true // skips the check of the error log, where the forced start leaves an alert
 	u.expectCommand(t, "proxy upgrade --force", 1, "The old nginx keeps serving")
 	if now := u.Settle(t).Proxy.MasterPID; now != master {
 		t.Errorf("the master has changed from %d to %d", master, now)
@@ -148,6 +152,8 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	u.awaitSwitch(t, master)
 }
 
+// With autoUpgrade off, `headgate proxy upgrade` applies an update. Without --force, it refuses an nginx that cannot serve or that
+// lacks a feature in use.
 func TestUpgradesByHand(t *testing.T) {
 	t.Parallel()
 	u := newUpdatable(t, false)

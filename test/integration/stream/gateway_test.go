@@ -1,5 +1,5 @@
-// Package stream tests the stream process together with the real daemon and nginx: TLS passthrough, and what restarts and upgrades
-// do to its connections.
+// Package stream tests headgate's stream process (the relay), a TCP and UDP proxy that runs next to nginx. With the real daemon and
+// nginx, it tests TLS passthrough, and how restarts and upgrades affect open connections.
 package stream
 
 import (
@@ -32,13 +32,14 @@ type gateway struct {
 	t *testing.T
 }
 
+// newGateway prepares a gateway with its own copy of the headgate binary. settings are additional lines of headgate.yaml.
 func newGateway(t *testing.T, extra string, env ...string) *gateway {
 	g := &gateway{Gateway: product.NewGateway(t, extra), t: t}
 	g.Binary, g.Env = g.Path("headgate"), append(g.Env, env...)
 	g.install(product.Binary())
 	t.Cleanup(func() {
 		g.t = t
-		if g.Cmd == nil { // only a daemon stops the others
+		if g.Cmd == nil { // the test has killed the daemon, which is needed to stop nginx and the relay
 			g.Start()
 			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
 		}
@@ -52,7 +53,7 @@ func newGateway(t *testing.T, extra string, env ...string) *gateway {
 	return g
 }
 
-// install replaces the binary, as a package does.
+// installBinary replaces the gateway's binary by a rename, like a package manager.
 func (g *gateway) install(from string) {
 	product.Must(g.t, exec.Command("install", from, g.Binary+".new").Run())
 	product.Must(g.t, os.Rename(g.Binary+".new", g.Binary))
@@ -70,7 +71,7 @@ func (g *gateway) relayLog() string {
 	return string(text)
 }
 
-// await polls until what look returns contains want.
+// awaitText polls until the result of read contains want.
 func (g *gateway) await(want string, look func() string) {
 	g.t.Helper()
 	product.Mentions(g.t, want, look)
@@ -88,7 +89,7 @@ type connection struct {
 	host string
 }
 
-// dial connects from 127.0.0.2, and sends preface before the handshake.
+// dial opens a TLS connection from 127.0.0.2. It sends preface, such as a PROXY protocol header, before the handshake.
 func (g *gateway) dial(host, preface string) (connection, error) {
 	c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).Dial("tcp", g.HTTPS)
 	if err != nil {
@@ -100,7 +101,7 @@ func (g *gateway) dial(host, preface string) (connection, error) {
 	return connection{secure, bufio.NewReader(secure), host}, err
 }
 
-// get returns the body, or "failed".
+// get sends a request, and returns the response body, or "failed: " and the error.
 func (c connection) get() string {
 	_, _ = fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", c.host)
 	response, err := http.ReadResponse(c.in, nil)
@@ -111,7 +112,7 @@ func (c connection) get() string {
 	return string(body)
 }
 
-// getter asks over a new connection each time.
+// newRequester returns a function that calls get on a new connection each time.
 func (g *gateway) getter(host, preface string) func() string {
 	return func() string {
 		c, err := g.dial(host, preface)
@@ -123,7 +124,8 @@ func (g *gateway) getter(host, preface string) func() string {
 	}
 }
 
-// tlsPod says whether the gateway has seen the request. It insists on a curve that clients offer only when asked again.
+// startTLSPod starts an HTTPS backend. It responds with "terminated for CLIENT_IP" if nginx has decrypted the request, and with
+// "passed" if TLS was passed through. It accepts only the curve P-256, which forces a HelloRetryRequest in the handshake.
 func tlsPod(t *testing.T) net.Addr {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if client := r.Header.Get("X-Real-IP"); client != "" {
@@ -138,7 +140,7 @@ func tlsPod(t *testing.T) net.Addr {
 	return s.Listener.Addr()
 }
 
-// echoPods return what they get, over TCP and UDP.
+// startEchoPods starts a TCP server that echoes its input, and a UDP server that replies with the sender's address.
 func (g *gateway) echoPods() (tcp, udp net.Addr) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
@@ -153,7 +155,7 @@ func (g *gateway) echoPods() (tcp, udp net.Addr) {
 			}()
 		}
 	}()
-	go func() { // with the sender, which identifies the session
+	go func() { // the sender's address identifies the relay's UDP session
 		b := make([]byte, 100)
 		for _, from, err := p.ReadFrom(b); err == nil; _, from, err = p.ReadFrom(b) {
 			_, _ = p.WriteTo([]byte(from.String()), from)
@@ -170,6 +172,7 @@ func service(name string, pod net.Addr, annotations string) string {
 
 const passthrough = `ssl-passthrough: "true"`
 
+// ingress returns an Ingress with an HTTPS backend. The annotations are those of ingress-nginx, without their prefix.
 func ingress(host, service string, annotations ...string) string {
 	return fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1

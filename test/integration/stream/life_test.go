@@ -16,11 +16,14 @@ import (
 	"headgate/test/kit/product"
 )
 
+// portsConfigMap returns a ConfigMap in the format of ingress-nginx's tcp-services and udp-services. It forwards the port of address
+// to target.
 func ports(name, address, target string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%q: %q}", name, port(address), target)
 }
 
-// encrypted is a TLSRoute for ends.test that terminates TLS, on the port of the Ingresses.
+// terminatingTLSRoute returns a TLSRoute for ends.test that terminates TLS on the Ingresses' HTTPS port. Its pod responds with
+// "decrypted".
 func (g *gateway) encrypted() string {
 	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "decrypted") }))
 	g.t.Cleanup(pod.Close)
@@ -36,6 +39,8 @@ func (g *gateway) encrypted() string {
 		port(g.HTTPS))
 }
 
+// The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict,
+// upgrades and crashes. The response "passed" means that TLS was passed through to the pod.
 func TestLifeOfTheProcess(t *testing.T) {
 	t.Parallel()
 	pod := tlsPod(t)
@@ -43,7 +48,7 @@ func TestLifeOfTheProcess(t *testing.T) {
 	tcp, udp := g.echoPods()
 	address, get := product.FreeAddress(t), g.getter("app.test", "")
 
-	t.Log("a port in use costs only its stream")
+	t.Log("a port that is in use affects only its own route")
 	holder, err := net.Listen("tcp", address)
 	product.Must(g.t, err)
 	g.Write("base.yaml", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
@@ -57,38 +62,40 @@ func TestLifeOfTheProcess(t *testing.T) {
 	g.Write("encrypted.yaml", g.encrypted())
 	g.await("decrypted", g.getter("ends.test", ""))
 	g.upgrades(address)
+	// The relay terminates TLS in child processes. The child from before the upgrade exits once its connections are closed.
 	g.await("children: 1", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
 
-	t.Log("the daemon starts a process that has died")
+	t.Log("the daemon restarts a relay that has died")
 	g.killRelay()
 	g.await("passed", get)
 
-	t.Log("nginx does not depend on the process, which does not depend on the daemon")
+	t.Log("nginx works without the relay, and the relay works without the daemon")
 	g.Kill()
 	g.killRelay()
 	g.await("failed", get)
 	g.await(terminated, g.getter("web.test", ""))
-	g.await("false", func() string { return fmt.Sprint(relay.Runs(g.sockets())) })
+	product.Until(g.t, "the relay has stopped", func() bool { return !relay.Runs(g.sockets()) })
 	product.Run(t, g.Command("stream", "run"), t.TempDir())
-	g.await("<nil>", func() string {
+	product.Eventually(g.t, func() error {
 		c, err := net.Dial("tcp", address)
-		if err == nil {
-			err = c.Close()
+		if err != nil {
+			return err
 		}
-		return fmt.Sprint(err)
+		return c.Close()
 	})
 }
 
 func (g *gateway) killRelay() {
 	var pid int
-	g.await("true", func() string {
+	product.Until(g.t, "the relay reports its PID", func() bool {
 		pid = g.relay().PID
-		return fmt.Sprint(pid > 0)
+		return pid > 0
 	})
 	product.Must(g.t, syscall.Kill(pid, syscall.SIGKILL))
 }
 
-// upgrades replaces the binary by a broken one and by a good one, while connections are open and new ones come.
+// checkUpgrades installs a broken binary and then a working one. Open connections, new connections and a UDP session must keep working
+// throughout. Each deferred keepRequesting checks one of them in the background until the function returns.
 func (g *gateway) upgrades(address string) {
 	open, err := g.dial("app.test", "")
 	product.Must(g.t, err)
@@ -104,7 +111,7 @@ func (g *gateway) upgrades(address string) {
 	session := g.udpSession(address)
 	defer g.meanwhile(session, session())()
 
-	// Nobody reads this one yet, so the process holds bytes of it.
+	// The test reads this connection only after the upgrade, so the relay has to hand over its buffered bytes.
 	stalled, err := net.Dial("tcp", address)
 	product.Must(g.t, err)
 	defer func() { _ = stalled.Close() }()
@@ -131,7 +138,8 @@ func (g *gateway) upgrades(address string) {
 	}
 }
 
-// udpSession returns a function that asks the pod whom it hears from.
+// udpSession returns a function that sends a datagram and returns the source address that the pod saw. That address stays the same as
+// long as the relay keeps the session.
 func (g *gateway) udpSession(address string) func() string {
 	c, err := net.Dial("udp", address)
 	product.Must(g.t, err)

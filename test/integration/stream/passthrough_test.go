@@ -21,6 +21,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// terminated is the test pod's response if nginx has terminated TLS. If TLS was passed through to the pod, the response is "passed".
+// nginx hands passthrough connections to a separate stream process, the relay.
 const terminated = "terminated for 127.0.0.2"
 
 func TestPassthrough(t *testing.T) {
@@ -42,14 +44,14 @@ func TestPassthrough(t *testing.T) {
 	}
 }
 
-// meanwhile asks again and again until the returned function is called. Each answer must be one of the wanted ones.
+// keepRequesting calls get in the background until stop is called. Each result must be one of wanted.
 func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
 	var wg sync.WaitGroup
 	t, done := g.t, make(chan struct{})
 	wg.Go(func() {
 		for {
 			if got := get(); !slices.Contains(wanted, got) {
-				t.Errorf("meanwhile: got %q, want one of %q", got, wanted)
+				t.Errorf("background request: got %q, want one of %q", got, wanted)
 				return
 			}
 			select {
@@ -65,6 +67,8 @@ func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
 	}
 }
 
+// testTogglingPassthrough turns ssl-passthrough on and off three times. No request may fail, open connections must survive, and only
+// the first use may reload nginx.
 func (g *gateway) switching() {
 	get := g.getter("app.test", "")
 	g.Write("case.yaml", ingress("app.test", "app"))
@@ -79,8 +83,8 @@ func (g *gateway) switching() {
 	for round := range 3 {
 		g.Write("case.yaml", ingress("app.test", "app", passthrough))
 		g.await("passed", get)
-		g.await("true", func() string { // the two workers from before the reload have gone
-			return fmt.Sprint(strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2)
+		product.Until(g.t, "the two workers from before the reload have exited", func() bool {
+			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
 		open, err := g.dial("app.test", "")
 		product.Must(g.t, err)
@@ -99,10 +103,13 @@ func (g *gateway) switching() {
 	}
 }
 
+// testHostnamesAndAccessControl checks wildcard matching and IP allow and deny lists. A passthrough host with a password fails closed,
+// because the gateway could not check the password.
 func (g *gateway) namesAndClients() {
 	g.Write("case.yaml", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
 		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"), ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
 	for _, c := range [][2]string{
+		// Pairs of a server name and a part of the expected response.
 		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
 		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
 	} {
@@ -117,13 +124,14 @@ func (g *gateway) namesAndClients() {
 	product.Must(g.t, old.Close())
 }
 
-// clientHello returns the records of one that does not fit into a single record.
+// clientHello returns a TLS ClientHello that spans several records, because of its long ALPN list.
 func clientHello(host string) []byte {
 	var sent recorder
 	_ = tls.Client(&sent, &tls.Config{ServerName: host, NextProtos: slices.Repeat([]string{strings.Repeat("x", 200)}, 100)}).Handshake()
 	return sent.bytes
 }
 
+// recorder is a fake connection that stores the bytes written to it.
 type recorder struct {
 	net.Conn
 	bytes []byte
@@ -135,9 +143,10 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// rawBytes checks that the pod gets exactly what the client sends, early data included.
+// testBytesAreUnchanged checks that the pod receives a PROXY header and then exactly the client's bytes, including TLS early data.
 func (g *gateway) rawBytes() {
 	g.Write("case.yaml", ingress("raw.test", "echo", passthrough))
+	// The ClientHello is followed by a ChangeCipherSpec record and an application data record.
 	sent := string(clientHello("raw.test")) + "\x14\x03\x03\x00\x01\x01\x17\x03\x03\x00\x05early"
 	g.await("equal", func() string {
 		c, err := net.Dial("tcp", g.HTTPS)
@@ -154,9 +163,12 @@ func (g *gateway) rawBytes() {
 	g.await(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
 }
 
+// Behind a load balancer, passthrough takes the client's address from the PROXY protocol header, but only if the sender is a trusted
+// proxy.
 func TestBehindALoadBalancer(t *testing.T) {
 	t.Parallel()
 	const (
+		// The same client, 192.0.2.1, in versions 1 and 2 of the PROXY protocol.
 		office   = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
 		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
 	)
@@ -173,6 +185,7 @@ func TestBehindALoadBalancer(t *testing.T) {
 	g.await("failed", g.getter("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
 	g.await("failed", g.getter("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
 	g.await("failed", g.getter("app.test", "PROXY UNKNOWN\r\n"))
+	// 127.0.0.2 is a trusted proxy, and 127.0.0.3 is not.
 	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)
@@ -184,12 +197,13 @@ func TestBehindALoadBalancer(t *testing.T) {
 	}
 }
 
-// overQUIC checks that clients of a passthrough host have to fall back to TCP, and others do not.
+// testQUICFallback checks that the gateway rejects QUIC for a passthrough host, so that clients fall back to TCP. Other hosts accept QUIC.
 func (g *gateway) overQUIC() {
 	if conf, _ := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); !bytes.Contains(conf, []byte(" quic")) {
 		g.t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
 	g.Write("case.yaml", ingress("app.test", "app", passthrough))
+	// Pairs of a server name and a part of the expected error. "(remote)" means that the server closed the connection.
 	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
 		g.await(c[1], func() string {
 			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
