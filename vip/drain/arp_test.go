@@ -12,6 +12,7 @@ import (
 	"headgate/vip/ndp"
 )
 
+// While it drains connections, the old owner keeps the virtual IP address (VIP) on its loopback. It must not reply to ARP or NDP for it.
 func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -42,7 +43,8 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	})
 }
 
-// Without its ARP settings the old owner would be a second owner.
+// If Keep cannot correct the ARP sysctls, the old owner would reply to ARP for the VIP and compete with the new owner. Keep must then
+// refuse the IPv4 VIP and name the fix, but still keep the IPv6 VIP.
 func TestNothingIsKeptWhereARPWouldAnswer(t *testing.T) {
 	n := networks()["IPv4"]
 	l := newLab(t, n)
@@ -52,6 +54,7 @@ func TestNothingIsKeptWhereARPWouldAnswer(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
 		t.Errorf("got %v, want the command", err)
 	}
+	// 127.0.0.1, ::1 and the VIP
 	if got := l.old.Addresses(t, "lo"); len(got) != 3 || !slices.Contains(got, netip.PrefixFrom(v6, 128)) {
 		t.Errorf("the loopback has %v, want the IPv6 VIP alone", got)
 	}

@@ -14,6 +14,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// LocalAddresses must skip the virtual IP addresses (VIPs), and prefer the link-local address for IPv6.
 func TestOwn(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	l := newLab(t, v4)
@@ -75,10 +76,11 @@ func TestWhatForwardRefuses(t *testing.T) {
 		t.Error("a refused call left a table")
 	}
 	if err := l.fresh.Do(func() error { return l.fresh.flows.Keep([]netip.Addr{n.vip}, time.Now()) }); err == nil {
-		t.Error("kept until now")
+		t.Error("Keep accepted a deadline that has already passed")
 	}
 }
 
+// Available tests the kernel's support for draining. It must leave no nftables table behind, and name a missing capability.
 func TestAvailable(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -89,7 +91,7 @@ func TestAvailable(t *testing.T) {
 		err := l.fresh.Do(func() error {
 			header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 			var none [2]unix.CapUserData
-			if err := unix.Capset(&header, &none[0]); err != nil { // of this thread alone
+			if err := unix.Capset(&header, &none[0]); err != nil { // drops the capabilities of this thread only
 				return fmt.Errorf("capset: %w", err)
 			}
 			return l.fresh.flows.Available(n.vip)
@@ -100,6 +102,7 @@ func TestAvailable(t *testing.T) {
 	})
 }
 
+// Forward and Keep must cope with many VIPs, in single calls and in one batch. A new process must then adopt all of them.
 func TestAThousandVIPs(t *testing.T) {
 	const count, few = 1000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -139,7 +142,7 @@ func TestAThousandVIPs(t *testing.T) {
 				t.Errorf("%s: %d VIPs are known, want %d", c.what, got, c.total)
 			}
 		}
-		if got := len(l.old.Addresses(t, "lo")); got != count+2 {
+		if got := len(l.old.Addresses(t, "lo")); got != count+2 { // including 127.0.0.1 and ::1
 			t.Errorf("the loopback has %d addresses, want %d", got, count+2)
 		}
 		l.fresh.flows.Close()

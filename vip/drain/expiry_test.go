@@ -10,6 +10,8 @@ import (
 	"headgate/vip/drain"
 )
 
+// After a virtual IP address (VIP) has moved, the new owner forwards old connections and the old owner keeps the VIP on its loopback.
+// Both must end at their deadline, even if no process is left to clean up.
 func TestAllExpiresByItself(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -27,14 +29,15 @@ func TestAllExpiresByItself(t *testing.T) {
 		deadline := time.Now().Add(short)
 		l.old.flows.Close() // both processes are gone
 		l.fresh.flows.Close()
+		// Only 127.0.0.1 and ::1 remain.
 		netns.Eventually(t, limit, "the loopback loses the VIP", func() bool { return len(l.old.Addresses(t, "lo")) == 2 })
-		time.Sleep(time.Until(deadline)) // on a busy machine, the forwarding began well after the keeping
+		time.Sleep(time.Until(deadline)) // on a busy machine, the forwarding expires well after the address
 		sent := l.fresh.sentOn()
 		if got := alive(before, 300*time.Millisecond); got != 0 {
 			t.Errorf("%d flows live after the deadline", got)
 		}
 		if l.fresh.sentOn() != sent {
-			t.Error("packets are sent on after the deadline")
+			t.Error("packets are forwarded after the deadline")
 		}
 		if f, err := l.dial(); err != nil || f.server != "fresh" {
 			t.Errorf("a new connection after the deadline: %v", err)
@@ -73,7 +76,7 @@ func TestRunTidiesUp(t *testing.T) {
 	})
 }
 
-// A restart during the connection draining costs no flow.
+// If the processes restart during the draining, they adopt the kernel state, and no connection is lost.
 func TestANewProcessGoesOn(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -97,7 +100,7 @@ func TestANewProcessGoesOn(t *testing.T) {
 		if got := alive(before, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live after both processes started anew", got)
 		}
-		// Another VIP leaves the adopted one alone.
+		// Draining a second VIP must not affect the adopted one.
 		other := n.vip.Next()
 		l.fresh.do(func() error { return l.fresh.flows.Forward([]netip.Addr{other}, n.old.Addr(), time.Now().Add(keep)) })
 		l.old.do(func() error { return l.old.flows.Keep([]netip.Addr{other}, time.Now().Add(keep)) })

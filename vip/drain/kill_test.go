@@ -17,7 +17,8 @@ import (
 	"headgate/vip/drain"
 )
 
-// childState tells the test's own binary to be the process that is killed; it holds the state file.
+// childStateEnv is the environment variable that makes the test binary run as the child process which gets killed. Its value is the
+// path of the state file.
 const childState = "HEADGATE_TEST_FLOWS_STATE"
 
 func TestMain(m *testing.M) {
@@ -28,16 +29,16 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// deadline of all that the child does.
+// childDrainTime is the lifetime of everything that the child adds to the kernel.
 const childKeep = 1500 * time.Millisecond
 
-// child does everything that Flows do, again and again, until it is killed.
+// runChild calls all methods that change the kernel's draining state in an endless loop, until the process is killed.
 func child(state string) error {
 	f, err := drain.New(drain.Config{StateFile: state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
-	fmt.Println(netns.ChildRuns)
+	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	for {
 		for _, n := range networks() {
 			vips := []netip.Addr{n.vip, n.vip.Next()}
@@ -59,7 +60,8 @@ func child(state string) error {
 	}
 }
 
-// Killed at any moment the process leaves only what expires, and the next one sweeps the rest.
+// Whenever the process is killed, it may leave only addresses and nftables elements that expire by themselves. The next process then
+// removes the empty tables.
 func TestKilledAtAnyMoment(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	lan := netns.NewLAN(t)
@@ -75,7 +77,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 		t.Error("no round left anything: the child did nothing")
 	}
 	netns.Eventually(t, limit, "all has expired", func() bool {
-		return len(e.Addresses(t, "lo")) == 2 && len(e.elements(t)) == 0
+		return len(e.Addresses(t, "lo")) == 2 && len(e.elements(t)) == 0 // only 127.0.0.1 and ::1 remain
 	})
 	e.flows = e.open()
 	e.do(e.flows.Sweep)
@@ -84,7 +86,8 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	}
 }
 
-// onlyWhatExpires asserts on the kernel and counts what is left.
+// checkLeftovers checks that all forwarding entries and loopback addresses expire soon, and that each address is in the state file. It
+// returns how many entries and addresses there are.
 func (e *edge) onlyWhatExpires(t *testing.T) int {
 	t.Helper()
 	all := e.elements(t)
@@ -115,7 +118,7 @@ func (e *edge) onlyWhatExpires(t *testing.T) int {
 	return left
 }
 
-// elements are those of both tables.
+// forwardingElements returns the elements of the IPv4 and IPv6 maps that say where each address is forwarded.
 func (e *edge) elements(t *testing.T) []nftables.SetElement {
 	t.Helper()
 	var all []nftables.SetElement

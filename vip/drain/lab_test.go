@@ -29,12 +29,12 @@ const (
 	iface = "eth0"
 	port  = 8443
 	limit = 10 * time.Second
-	// waitTimeout is how long an answer may take that should come: a lost packet is sent again after 200 ms or more.
+	// waitTimeout limits the wait for an expected response. It allows for retransmissions, which take 200 ms or more.
 	waitTimeout = 5 * time.Second
 	keep        = time.Minute
 )
 
-// network is the addresses of one family.
+// network holds the addresses of the test network in one IP family. vip is the virtual IP address (VIP) that moves between the hosts.
 type network struct {
 	vip                       netip.Addr
 	client, old, fresh, third netip.Prefix
@@ -63,7 +63,7 @@ func bothFamilies(t *testing.T, test func(t *testing.T, n network)) {
 	}
 }
 
-// edge is a host with a proxy: a server that says its name and then echoes lines.
+// edge is a gateway host in its own network namespace, with the Drainer under test.
 type edge struct {
 	*netns.Namespace
 	t     *testing.T
@@ -92,6 +92,7 @@ func (e *edge) open() *drain.Flows {
 	return f
 }
 
+// mustDo runs f in the host's namespace, and fails the test if f returns an error.
 func (e *edge) do(f func() error) {
 	e.t.Helper()
 	if err := e.Do(f); err != nil {
@@ -99,6 +100,7 @@ func (e *edge) do(f func() error) {
 	}
 }
 
+// startServer starts a TCP server in the place of nginx. It greets each client with the host's name, and then echoes the client's data.
 func (e *edge) serve() {
 	e.t.Helper()
 	var listener net.Listener
@@ -145,7 +147,7 @@ func (e *edge) answer(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// sendCommand asks the server for so many bytes, closeCommand to close the connection first.
+// sendCommand makes the server send a number of bytes. closeCommand makes it close the connection before the client does.
 const (
 	sendCommand  = "send %d\n"
 	closeCommand = "close\n"
@@ -156,6 +158,7 @@ func (e *edge) leave(vip netip.Addr) {
 	e.RemoveAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen()))
 }
 
+// announce sends a gratuitous ARP packet or an unsolicited neighbor advertisement for the VIP.
 func (e *edge) announce(vip netip.Addr) {
 	e.t.Helper()
 	e.do(func() error {
@@ -175,17 +178,19 @@ func (e *edge) announce(vip netip.Addr) {
 	})
 }
 
+// forwardTo makes the host forward the packets of unknown connections to the VIP's old owner.
 func (e *edge) forward(old netip.Addr, until time.Duration) {
 	e.t.Helper()
 	e.do(func() error { return e.flows.Forward([]netip.Addr{e.net.vip}, old, time.Now().Add(until)) })
 }
 
+// keepVIP puts the VIP on the host's loopback, so that its existing connections keep working.
 func (e *edge) keep(until time.Duration) {
 	e.t.Helper()
 	e.do(func() error { return e.flows.Keep([]netip.Addr{e.net.vip}, time.Now().Add(until)) })
 }
 
-// sentOn is how many packets the host has sent on to old owners.
+// forwardedPackets returns how many packets the host has forwarded to other hosts.
 func (e *edge) sentOn() uint64 {
 	e.t.Helper()
 	var packets uint64
@@ -223,7 +228,8 @@ func (e *edge) tables() int {
 	return count
 }
 
-// lab is two edge hosts and a client.
+// lab is a LAN with a client and two gateway hosts. In most tests, the VIP moves from oldOwner to newOwner, whose servers identify
+// themselves as "old" and "fresh".
 type lab struct {
 	t          *testing.T
 	net        network
@@ -245,12 +251,12 @@ func newLab(t *testing.T, n network) *lab {
 type flow struct {
 	conn   net.Conn
 	reader *bufio.Reader
-	server string
+	server string // the name of the host that has accepted the connection
 }
 
 func (l *lab) dial() (*flow, error) { return l.dialFrom(0) }
 
-// dialFrom uses a port of the client; 0: any.
+// dialFrom connects to the VIP from the given client port, or from any port if localPort is 0.
 func (l *lab) dialFrom(local int) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
@@ -269,7 +275,7 @@ func (l *lab) dialFrom(local int) (*flow, error) {
 	return f, err
 }
 
-// lives sends a line and waits for its echo.
+// isAlive sends a line, and reports whether its echo arrives in time.
 func (f *flow) lives(wait time.Duration) bool {
 	_ = f.conn.SetDeadline(time.Now().Add(wait))
 	if _, err := io.WriteString(f.conn, "still here\n"); err != nil {
@@ -302,7 +308,8 @@ func alive(all []*flow, wait time.Duration) int {
 	return count
 }
 
-// move is a planned one with connection draining: make before break.
+// moveVIP performs a planned move with connection draining. The new host gets the VIP before the old host gives it up. fromAddress is
+// the old host's own address.
 func (l *lab) move(from, to *edge, address netip.Addr) {
 	l.t.Helper()
 	from.keep(keep)
@@ -312,6 +319,7 @@ func (l *lab) move(from, to *edge, address netip.Addr) {
 	from.leave(l.net.vip)
 }
 
+// clientResolvesTo reports whether the client's neighbor cache maps the VIP to the host.
 func (l *lab) clientKnows(e *edge) bool {
 	return l.client.Neighbour(l.t, iface, l.net.vip).String() == e.HardwareAddr(l.t, iface).String()
 }
@@ -331,7 +339,7 @@ func (l *lab) linkLocal(e *edge) netip.Addr {
 	return netip.Addr{}
 }
 
-// bulk echoes a megabyte through an old flow.
+// echoBytes sends size bytes through a flow, and reads their echo.
 func bulk(f *flow, size int) error {
 	_ = f.conn.SetDeadline(time.Now().Add(limit))
 	written := make(chan error, 1)
@@ -346,7 +354,7 @@ func bulk(f *flow, size int) error {
 	return nil
 }
 
-// receive asks for bytes through an old flow.
+// download makes the server send size bytes through a flow, and reads them.
 func receive(f *flow, size int64) error {
 	_ = f.conn.SetDeadline(time.Now().Add(limit))
 	if _, err := fmt.Fprintf(f.conn, sendCommand, size); err != nil {

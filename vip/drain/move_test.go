@@ -11,6 +11,8 @@ import (
 
 const flowCount = 50
 
+// After the virtual IP address (VIP) has moved, existing TCP connections (flows) must keep working, because the new owner forwards
+// their packets to the old owner. New connections must stay on the new owner, whose server is named "fresh".
 func TestFlowsSurviveAMove(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -23,7 +25,7 @@ func TestFlowsSurviveAMove(t *testing.T) {
 			t.Errorf("%d of %d flows survived", got, flowCount)
 		}
 		if l.fresh.sentOn() < flowCount {
-			t.Errorf("the new owner sent %d packets on: the flows did not go through it", l.fresh.sentOn())
+			t.Errorf("the new owner forwarded %d packets: the flows did not go through it", l.fresh.sentOn())
 		}
 		if !l.clientKnows(l.fresh) {
 			t.Error("the client went back to the old owner")
@@ -39,16 +41,16 @@ func TestFlowsSurviveAMove(t *testing.T) {
 			t.Errorf("%d of %d new flows live", got, flowCount)
 		}
 		if l.fresh.sentOn() != sent {
-			t.Errorf("%d packets of new flows were sent on", l.fresh.sentOn()-sent)
+			t.Errorf("%d packets of new flows were forwarded", l.fresh.sentOn()-sent)
 		}
-		// Large answers and requests go through as well.
+		// Large transfers also work on an old flow.
 		if err := bulk(before[0], 1<<20); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// What the connection draining is measured against: without it no flow survives.
+// This is the control experiment: without draining, no flow survives a move.
 func TestFlowsDieWithoutIt(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -60,12 +62,12 @@ func TestFlowsDieWithoutIt(t *testing.T) {
 		l.fresh.announce(n.vip)
 		l.old.leave(n.vip)
 		if got := alive(before, time.Second); got != 0 {
-			t.Errorf("%d flows survived without a second chance", got)
+			t.Errorf("%d flows survived without draining", got)
 		}
 	})
 }
 
-// While the new owner's proxy does not listen, its flows go on anyway.
+// Old flows must survive even if no server listens on the new owner.
 func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -79,7 +81,7 @@ func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
 	})
 }
 
-// Two moves one after the other: the third host sends on to the second one, that one to the first.
+// After two moves in a row, the third host forwards to the second, and the second forwards to the first.
 func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -101,7 +103,8 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	})
 }
 
-// And back: the hosts now send on to each other, and a packet that nobody knows must not ring for long.
+// If the VIP moves to another host and back, the two hosts forward to each other. A packet that belongs to no connection must not loop
+// between them for more than MaxHops.
 func TestARingEnds(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -117,10 +120,10 @@ func TestARingEnds(t *testing.T) {
 		}
 		sent := l.old.sentOn() + l.fresh.sentOn()
 		l.sendUnknown()
-		netns.Eventually(t, limit, "a packet that nobody knows was sent on", func() bool {
+		netns.Eventually(t, limit, "the unknown packet was forwarded MaxHops times", func() bool {
 			return l.old.sentOn()+l.fresh.sentOn() == sent+drain.MaxHops
 		})
-		// A flow that answers now came after it.
+		// These round trips come after the unknown packet, so they give it time to loop further if it is going to.
 		if got := alive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
@@ -144,6 +147,7 @@ func (l *lab) sendUnknown() {
 		}
 		defer func() { _ = conn.Close() }()
 		const ack = 0x10
+		// This is a minimal TCP header: ports, sequence number, acknowledgement number, header length, flags and window.
 		header := []byte{0xf0, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
 		_, err = conn.Write(header)
 		return err
@@ -153,7 +157,7 @@ func (l *lab) sendUnknown() {
 	}
 }
 
-// Hosts that know each other's link-local addresses only.
+// Draining must also work if the old owner is known only by its link-local address.
 func TestALinkLocalOldOwner(t *testing.T) {
 	n := networks()["IPv6"]
 	l := newLab(t, n)

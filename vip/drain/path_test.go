@@ -12,12 +12,13 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// far puts the client behind a router whose way to it is narrower than both ends know.
+// moveClientBehindRouter replaces the lab's client with one behind a router. The router's link to the client has the given MTU, which
+// is smaller than the client and the hosts assume.
 func (l *lab) far(narrow int) {
 	l.t.Helper()
 	router, client := netns.New(l.t), netns.New(l.t)
 	n := networks()
-	near := map[string][2]netip.Prefix{ // the router on the LAN, and the network behind it
+	near := map[string][2]netip.Prefix{ // the router's LAN address, and the client's network
 		"IPv4": {netip.MustParsePrefix("192.0.2.254/24"), netip.MustParsePrefix("198.51.100.0/24")},
 		"IPv6": {netip.MustParsePrefix("2001:db8::fe/64"), netip.MustParsePrefix("2001:db8:1::/64")},
 	}
@@ -44,7 +45,9 @@ func (l *lab) far(narrow int) {
 	l.client = client
 }
 
-// The router tells the VIP, so the new owner, that a packet of the old one was too big.
+// After the virtual IP address (VIP) has moved, the old owner still sends data on its existing connections. If a packet is too big,
+// the router sends the ICMP error to the VIP, which is now on the new owner (named "fresh"). The new owner must forward the error, or
+// else path MTU discovery fails and the download stalls.
 func TestErrorMessagesReachTheOldOwner(t *testing.T) {
 	const narrow, size = 1280, 300_000
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -71,7 +74,7 @@ func TestErrorMessagesReachTheOldOwner(t *testing.T) {
 	})
 }
 
-// Hosts with strict reverse path filters and a firewall that knows connections and drops all that is none.
+// Draining must work on hosts that have a strict reverse path filter, and a stateful firewall that drops packets of unknown connections.
 func TestFlowsSurviveBehindFirewalls(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -94,7 +97,7 @@ func TestFlowsSurviveBehindFirewalls(t *testing.T) {
 	})
 }
 
-// firewall lets in what belongs to a known connection, new ones to the port, and ICMP.
+// installFirewall drops all incoming packets except for those of established connections, ICMP, and the SYN of a new TCP connection.
 func (e *edge) firewall() {
 	e.t.Helper()
 	e.do(func() error {
@@ -122,7 +125,7 @@ func (e *edge) firewall() {
 		for _, icmp := range []byte{unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6} {
 			accept(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{icmp}})
 		}
-		const syn, all = 0x02, 0x17
+		const syn, all = 0x02, 0x17 // the mask covers FIN, SYN, RST and ACK
 		accept(append(state(expr.CtStateBitNEW),
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},

@@ -20,16 +20,17 @@ import (
 	"headgate/vip/drain"
 )
 
-// hostRing is hosts that share the VIP, each of which sends on to the next one.
+// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. Each host forwards the packets of unknown
+// connections to the next host that may have them. Hosts are identified by their index, and host 0 owns the VIP at the start.
 type hostRing struct {
 	*lab
 	hosts []*edge
 	own   []netip.Addr
 	owner int
-	kept  []bool
-	take  uint32
+	kept  []bool // by host: whether it keeps the VIP on its loopback for old connections
+	take  uint32 // increases with each move
 
-	leaving int    // the previous owner
+	leaving int
 	midway  func() // called during a move, while two hosts have the VIP
 }
 
@@ -47,11 +48,13 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 	return c
 }
 
-// pass tells a host which others may hold flows.
+// configureForwarding makes a host forward to the next of the hosts that may have connections.
 func (c *hostRing) pass(host int) {
 	c.t.Helper()
 	var ring []int
-	known := true // what others hold is known to them, so that they can be sent copies
+	// A host that is unsure about a packet may process it and also send the others a copy. That is safe only if all of them keep the VIP,
+	// because they would otherwise respond to the copy with a reset.
+	known := true
 	for i := range c.hosts {
 		if i == c.owner || i == host || i == c.leaving || c.kept[i] {
 			ring = append(ring, i)
@@ -66,14 +69,14 @@ func (c *hostRing) pass(host int) {
 	e.do(func() error { return e.flows.Pass([]netip.Addr{c.net.vip}, c.own[next], ahead, time.Now().Add(keep)) })
 }
 
-// moveTo is a planned move: make before break.
+// moveTo performs a planned move, in which the new owner gets the VIP before the old owner gives it up.
 func (c *hostRing) moveTo(host int) {
 	c.t.Helper()
 	from := c.owner
 	e := c.hosts[host]
 	c.take++
 	c.leaving, c.kept[host], c.owner = from, false, host
-	c.pass(host) // without copies: the previous owner has not said yet that it lets go
+	c.pass(host) // no copies yet, because the previous owner does not keep the VIP yet
 	e.take(c.net.vip)
 	e.announce(c.net.vip)
 	c.midway()
@@ -87,13 +90,16 @@ func (c *hostRing) moveTo(host int) {
 	}
 }
 
-// A host remembers for a minute a connection that it closed first (TIME_WAIT). A client uses the port of such a one again when
-// it has gone through the others, and then the connection may be at another host.
+// A host that has closed a connection first keeps its socket in TIME_WAIT for a minute. A busy client may reuse the same port in that
+// time, for a connection to another host. The stale socket must not swallow that connection's packets.
+//
+// Each path lists the hosts to which the VIP moves. The connection under test is opened just before the last move. Each earlier owner
+// is left with a TIME_WAIT socket for the same client port.
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
 			c := newRing(t, n, 1+slices.Max(path))
-			const from = 40_000 // each owner but the last two has closed one from there
+			const from = 40_000
 			var again *flow
 			for i, host := range path {
 				if i < len(path)-1 {
@@ -113,7 +119,8 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	})
 }
 
-// The same where the other host is of a version that knows no copies, and resets what it does not know.
+// The same must work if the other host runs an older release, which does not recognize copies and resets unknown connections. Here the
+// VIP moves from the host "old" to the host "fresh", which plays the older release, and back.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const from, others = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -122,7 +129,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.fresh.serve()
 		l.old.take(n.vip)
 		l.closedByServer(from)
-		l.fresh.take(n.vip) // it had nothing to forward, and has no table
+		l.fresh.take(n.vip) // this host gets no nftables table
 		l.fresh.announce(n.vip)
 		l.old.keep(keep)
 		l.old.leave(n.vip)
@@ -145,12 +152,12 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		sent := l.old.sentOn()
 		l.closedByServer(0)
 		if l.old.sentOn() != sent {
-			t.Error("packets of a new connection were sent on")
+			t.Error("packets of a new connection were forwarded")
 		}
 	})
 }
 
-// flush removes all tables, as a firewall that is loaded again does.
+// flushRuleset removes all nftables tables, as a reload of the host's firewall does.
 func (e *edge) flush() {
 	e.t.Helper()
 	e.do(func() error {
@@ -163,7 +170,8 @@ func (e *edge) flush() {
 	})
 }
 
-// A host that gave the VIP away and lost its table must not reset new connections to the owner, whoever that had it from.
+// A former owner that has lost its nftables table must not reset the new connections of the current owner, whichever host the VIP came
+// from.
 func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	const many = 20
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -184,8 +192,8 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	})
 }
 
-// A process that follows one of an earlier version finds VIPs on the loopback, and no table that knows copies. The other hosts hear from it
-// that it keeps connections, and send it copies.
+// After an upgrade, a new process may find VIPs on the loopback, but no rules that recognize copies. It must install these rules,
+// because the other hosts learn that it keeps the VIPs, and send it copies.
 func TestCopiesToANewProcess(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		c := newRing(t, n, 2)
@@ -194,7 +202,7 @@ func TestCopiesToANewProcess(t *testing.T) {
 		old.flush()
 		old.flows.Close()
 		old.flows = old.open()
-		c.take = 0 // as where the owner noted no flow
+		c.take = 0 // the owner then records no new connections, and so copies their handshakes
 		c.pass(c.owner)
 		for _, f := range c.open(20) {
 			if f.server != c.hosts[1].name || !f.lives(waitTimeout) {
@@ -204,7 +212,7 @@ func TestCopiesToANewProcess(t *testing.T) {
 	})
 }
 
-// dialAgain waits until the client has closed the connection before.
+// dialWhenPortIsFree connects from a client port, and retries while the previous connection still occupies that port.
 func (l *lab) dialAgain(from int) *flow {
 	l.t.Helper()
 	var f *flow
@@ -219,7 +227,7 @@ func (l *lab) dialAgain(from int) *flow {
 	return f
 }
 
-// closedByServer opens a flow and lets the server close it.
+// leaveTimeWait opens a connection and lets the server close it, which leaves a TIME_WAIT socket on the VIP's owner.
 func (l *lab) closedByServer(from int) {
 	l.t.Helper()
 	f := l.dialAgain(from)
@@ -234,7 +242,7 @@ func (l *lab) closedByServer(from int) {
 	}
 }
 
-// Wherever the VIP goes, connections of all hosts go on.
+// The connections of all hosts must survive any sequence of moves, both during and after each move.
 func TestFlowsSurviveAnyPath(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		c := newRing(t, n, 3)
@@ -256,7 +264,7 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 	})
 }
 
-// What no host knows is reset, as without connection draining: a client that waited would wait in vain.
+// A packet that belongs to no connection on any host must get a reset, as it does without draining. Otherwise the client would hang.
 func TestWhatNobodyKnowsIsReset(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		c := newRing(t, n, 3)
@@ -269,8 +277,8 @@ func TestWhatNobodyKnowsIsReset(t *testing.T) {
 	})
 }
 
-// A host whose queue of handshakes is full knows nothing of them until their last packet comes (SYN cookies). That one goes round
-// and comes back.
+// With SYN cookies, the owner has no socket for a connection until the final ACK of the handshake. That ACK is therefore forwarded
+// around the ring, and must be accepted when it returns.
 func TestHandshakesWithCookies(t *testing.T) {
 	const always = "2"
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -289,7 +297,7 @@ func TestHandshakesWithCookies(t *testing.T) {
 	})
 }
 
-// A process of an earlier version left a table whose targets have no hop limits.
+// A new process must adopt the table of an older release, whose map values have no hop limits.
 func TestATableOfAnEarlierVersion(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -338,11 +346,12 @@ func earlierTable(n network, index int) error {
 
 const flagRST = 0x04
 
-// answerToUnknown sends an ACK of no flow to the VIP, and gives the flags of the answer.
+// responseToUnknownACK sends the VIP an ACK that belongs to no connection, and returns the TCP flags of the response.
 func (l *lab) answerToUnknown() byte {
 	l.t.Helper()
 	const from, ack, flags = 0xf000, 0x10, 13
 	header := []byte{from >> 8, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
+	// Compute the TCP checksum over the pseudo-header and the header.
 	sum := uint32(unix.IPPROTO_TCP + len(header)) //nolint:gosec // small
 	for _, part := range [][]byte{l.net.client.Addr().AsSlice(), l.net.vip.AsSlice(), header} {
 		for i := 0; i < len(part); i += 2 {
@@ -370,7 +379,7 @@ func (l *lab) answerToUnknown() byte {
 			return err
 		}
 		for b := make([]byte, 1500); ; {
-			n, _, err := conn.ReadFrom(b) // without the header of IPv4
+			n, _, err := conn.ReadFrom(b) // strips the IPv4 header
 			if err != nil {
 				return fmt.Errorf("no answer: %w", err)
 			}

@@ -10,36 +10,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxTunnelHosts is how many hosts the hop limits of the tunnel can count.
+// MaxTunnelHosts limits the size of the ring. The remaining hosts are counted in a packet's hop limit, in a range of 32 values.
 const MaxTunnelHosts = 31
 
-// The hop limit of a packet that leaves the tunnel says what it is. Each host that sends it on subtracts one.
+// Routers may send a connection's packet to a gateway host that does not have the connection. That host then starts a "search": it
+// sends the packet through a tunnel around the ring of all hosts. The host that has the connection accepts the packet, and returns a
+// "notice", so that later packets can be sent to it directly.
+//
+// The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one.
 const (
-	// searchHops plus the hosts that remain, the first one included, is a packet on its way round the ring.
+	// searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
-	// copiedHops plus that number is one that a host has answered already. Only the host with its connection must do so, too.
-	// That may be the first host, which cannot tell its own handshake from a connection that it remembers.
+	// copiedHops+n marks a copy of a searched packet that one host has already processed. Another host must process it only if it has the
+	// connection. That may be the host that started the search, because it cannot distinguish its own handshakes from sockets in
+	// TIME_WAIT.
 	copiedHops = 96
-	// directHops is a packet for the host at which its flow was found.
+	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
-	// homeHops is a pod's reply, for the host that hands out its port.
+	// homeHops marks a pod's reply that is sent to the host which allocates the reply's destination port for NAT.
 	homeHops = 144
-	// noticeHops is a packet that returns from the host that has taken it.
+	// noticeHops marks a notice: a duplicate of the searched packet, returned by the host that has accepted it.
 	noticeHops = 160
 )
 
-// The packet mark of a packet to a routed address, between the two chains. vip/nat replaces Unsorted where connection tracking knows better
-// than the socket lookup: by one of the others, or by 0 for a flow of this host.
+// These packet marks classify a packet to a BGP-announced address between the chains "arriving" and "late". If connection tracking
+// knows more than the socket lookup, the rules of vip/nat replace Unsorted with one of the other marks, or with 0 for a flow of this
+// host.
 const (
+	// Unsorted is the initial mark. It leaves the decision to the socket lookup.
 	Unsorted = Exempt | Foreign
-	// Stranger is an unknown packet to the port of a service.
+	// Stranger marks a packet of an unknown flow that is addressed to the port of a service.
 	Stranger = Foreign
-	// Stray is an unknown packet that may be a pod's reply.
+	// Stray marks a packet of an unknown flow that may be a pod's reply.
 	Stray = Exempt
 )
 
-// Searches per second, and in a burst. A flood must not be multiplied by the number of hosts. Packets that are most likely this host's own
-// have the lower limit, and beyond it they are answered here.
+// Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower
+// limit is for ambiguous packets, which probably belong to this host. Beyond that limit, they are processed locally.
 const (
 	searchRate, searchBurst = 10_000, 100_000
 	doubtRate, doubtBurst   = 2_000, 20_000
@@ -55,7 +62,7 @@ type ringRules struct {
 
 type rule = func(parts ...[]expr.Any)
 
-// chain returns the function that adds rules. A rule may only go to a chain that has been added already.
+// addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it.
 func (r ringRules) chain(c nftables.Chain) rule {
 	c.Table = r.ringTable()
 	r.conn.AddChain(&c)
@@ -82,6 +89,7 @@ func (r ringRules) write() {
 	r.writeArriving()
 	r.writeUnknown()
 	r.writeKnown()
+	// "late" runs after connection tracking, and decides whether a packet belongs to this host. A search that has returned is accepted.
 	add := r.hook("late", nftables.ChainHookPrerouting, LatePriority)
 	add(r.loadTo(), outside(routedSet), accept())
 	add(markIs(0), goTo("known"))
@@ -90,8 +98,9 @@ func (r ringRules) write() {
 	add(fromOutside(), goTo("unknown"))
 }
 
-// writeGuard lets only the kernels of members write into the tunnel. The interface takes only what has got the mark here.
-// Members send to the host's own address. The VXLAN socket also listens on the VIPs, which anybody can reach with a forged source.
+// writeGuard adds the chain that admits VXLAN packets only from the kernels of group members, and marks them. The tunnel interface
+// drops unmarked packets. The packets must be addressed to the host's own address, because the VXLAN socket also listens on the
+// virtual IPs, which anybody can reach with a forged source address.
 func (r ringRules) writeGuard() {
 	add := r.hook("guard", nftables.ChainHookInput, Priority)
 	ours := slices.Concat(protocol(unix.IPPROTO_UDP), ports(destinationPort, r.listen.Port(), r.listen.Port()))
@@ -101,32 +110,36 @@ func (r ringRules) writeGuard() {
 	add(ours, count(refusedCounter), drop())
 }
 
-// ahead is the host that comes so many steps after this one.
+// hostAhead returns the host that is the given number of steps after this host in the ring.
 func (r ringRules) ahead(steps int) hostID {
 	return r.ring[(slices.Index(r.ring, r.self)+steps)%len(r.ring)]
 }
 
-// writeSending writes the chains that give a packet away.
+// writeSending adds the chains that send a packet to other hosts.
 func (r ringRules) writeSending() {
+	// "search" starts a search, unless the rate limit is exceeded.
 	add := r.named("search")
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}}, count(limitedCounter), drop())
 	add(r.send(searchHops+len(r.ring)-1, r.ahead(1)), count(searchedCounter), drop())
 
+	// "direct" sends a packet to the host where its flow was last found, or searches again if that entry has expired.
 	add = r.named("direct")
 	for steps := 1; steps < len(r.ring); steps++ {
 		add(r.loadFlow(), inside(foundSet(steps)), setMark(0), r.send(directHops, r.ahead(steps)), count(forwardedCounter), drop())
 	}
 	add(goTo("search"))
 
+	// "onward" passes another host's search or copy to the next host.
 	add = r.named("onward")
 	add(setMark(0))
 	add(r.hops(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.ahead(1)))
 	add(r.hops(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
 }
 
-// writeArriving writes what comes before connection tracking.
+// writeArriving adds the chains that run before connection tracking.
 func (r ringRules) writeArriving() {
+	// "learn" handles a notice: it records which host has the flow.
 	add := r.named("learn")
 	add(protocol(r.icmp), drop())
 	add(r.note(strangersSet, foundLasts+udpLasts))
@@ -135,6 +148,7 @@ func (r ringRules) writeArriving() {
 	}
 	add(drop())
 
+	// "sort" marks the packets that may need a search: TCP, UDP and ICMP errors.
 	add = r.named("sort")
 	add(protocol(unix.IPPROTO_TCP), setMark(Unsorted), accept())
 	add(protocol(unix.IPPROTO_UDP), setMark(Unsorted), accept())
@@ -142,11 +156,13 @@ func (r ringRules) writeArriving() {
 	add(tunneled(expr.CmpOpEq), drop())
 	add(setMark(0), accept())
 
+	// "unclaimed" accepts a packet that has gone around the whole ring without finding its flow.
 	add = r.named("unclaimed")
 	add(protocol(unix.IPPROTO_UDP), r.note(deliveredSet, udpLasts))
 	add(setMark(0), count(unclaimedCounter), accept())
 
-	// The tunnel opens no TCP connection, and leads only to routed addresses that this host has.
+	// "tunneled" handles packets from the tunnel. They may not open a TCP connection, and are delivered only to BGP-announced addresses
+	// that this host has.
 	add = r.named("tunneled")
 	add(r.hops(noticeHops, noticeHops), goTo("learn"))
 	add(protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), drop())
@@ -156,6 +172,7 @@ func (r ringRules) writeArriving() {
 	add(verdict(expr.VerdictJump, "onward"))
 	add(drop())
 
+	// "opening" accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
 	add = r.named("opening")
 	add(unsettled(), r.note(openedName, openedLasts))
 	add(setMark(0), accept())
@@ -167,9 +184,10 @@ func (r ringRules) writeArriving() {
 	add(fromOutside(), goTo("sort"))
 }
 
-// writeUnknown writes the chains of packets that belong to no flow of this host. vip/nat has applied the source ranges only to those that
-// may be accepted here: UDP packets that are not Stray.
+// writeUnknown adds the chains for packets that belong to no flow of this host. vip/nat has checked a service's allowed source ranges
+// only for the packets that these chains may accept locally: UDP packets that are not marked Stray.
 func (r ringRules) writeUnknown() {
+	// "stray" sends a pod's reply to the host whose NAT port range contains the destination port.
 	add := r.named("stray")
 	shares := make(Shares, len(r.ring))
 	for at, id := range r.ring {
@@ -180,12 +198,14 @@ func (r ringRules) writeUnknown() {
 	add(r.loadFlow(), inside(strangersSet), goTo("direct"))
 	add(goTo("search"))
 
-	// Every host gets an ICMP error, unless connection tracking has claimed it.
+	// "passing" forwards another host's search. ICMP errors are also accepted here, so every host gets those that connection tracking has
+	// not matched to a flow.
 	add = r.named("passing")
 	add(verdict(expr.VerdictJump, "onward"))
 	add(protocol(r.icmp), accept())
 	add(drop())
 
+	// "datagram" accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
 	add = r.named("datagram")
 	add(unsettled(), doubt(), goTo("search"))
 	add(markIs(Unsorted), r.note(deliveredSet, udpLasts))
@@ -200,9 +220,10 @@ func (r ringRules) writeUnknown() {
 	add(goTo("search"))
 }
 
-// writeKnown writes the chains of packets that may be this host's.
+// writeKnown adds the chains for packets that may belong to this host.
 func (r ringRules) writeKnown() {
-	// The hop limit tells which host has begun the search.
+	// "tell" accepts a searched packet and sends the notice. The hop limit reveals which host has started the search.
+	// "share" accepts a searched packet, but also passes a copy to the next host.
 	tell := r.named("tell")
 	share := r.named("share")
 	for left := 1; left < len(r.ring); left++ {
@@ -221,7 +242,8 @@ func (r ringRules) writeKnown() {
 	add(setMark(0), tunneled(expr.CmpOpEq), goTo("tell"))
 	add(accept())
 
-	// As in the table of the link, a handshake looks like a connection in TIME_WAIT whose port the client has used again at another host.
+	// "remembered" handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish. In TIME_WAIT, the
+	// client may have reused its port for a connection on another host.
 	add = r.named("remembered")
 	add(setMark(0), r.kind(searchHops, copiedHops+MaxTunnelHosts), goTo("share"))
 	add(r.kind(directHops, directHops), goTo("search"))
@@ -229,6 +251,7 @@ func (r ringRules) writeKnown() {
 	add(unsettled(), r.loadFlow(), outside(openedName), doubt(), goTo("search"))
 	add(accept())
 
+	// "sockets" classifies a packet by the local socket that it matches.
 	add = r.named("sockets")
 	add(protocol(unix.IPPROTO_TCP), aFlow(), goTo("known"))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
@@ -236,19 +259,20 @@ func (r ringRules) writeKnown() {
 	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inside(deliveredSet), r.note(deliveredSet, udpLasts), goTo("known"))
 }
 
-// note adds the packet's flow to a set, or renews it.
+// recordFlow adds the packet's flow to a set, or renews its timeout there.
 func (r ringRules) note(set string, lasts time.Duration) []expr.Any {
 	return append(r.loadFlow(), &expr.Dynset{SrcRegKey: regVIP, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: lasts})
 }
 
-// kind matches packets from the tunnel by their hop limit.
+// tunneledWithHops matches packets from the tunnel whose hop limit is in the given range.
 func (r ringRules) kind(least, most byte) []expr.Any {
 	return append(tunneled(expr.CmpOpEq), r.hops(least, most)...)
 }
 
 func (r ringRules) hopsAre(hops int) []expr.Any { return r.hops(byte(hops), byte(hops)) }
 
-// send gives a host a copy that arrives with this hop limit. The packet must then be dropped, or get its own back: checksums cover it.
+// send sends a duplicate that arrives at a host with the given hop limit. It also changes the original, which invalidates its
+// checksum. So the rule must then drop the original, or restore its hop limit.
 func (r ringRules) send(hops int, to hostID) []expr.Any {
 	return append(r.writeHops(hops+1), r.dup(to)...)
 }
@@ -285,6 +309,7 @@ func ports(offset uint32, lowest, highest uint16) []expr.Any {
 	}
 }
 
+// inSet matches if the key that was loaded last is in the set.
 func inside(set string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set}}
 }
@@ -293,6 +318,7 @@ func outside(set string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set, Invert: true}}
 }
 
+// rehashIsRecent matches for a while after routers may have moved flows between hosts. The duration depends on the protocol.
 func unsettled() []expr.Any {
 	return append([]expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP}}, inside(unsettledSet)...)
 }
@@ -301,6 +327,7 @@ func doubt() []expr.Any {
 	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: doubtRate, Burst: doubtBurst, Unit: expr.LimitTimeSecond}}
 }
 
+// tunneled matches packets from the tunnel interface if op is CmpOpEq, and all other packets if op is CmpOpNeq.
 func tunneled(op expr.CmpOp) []expr.Any {
 	name := make([]byte, unix.IFNAMSIZ)
 	copy(name, TunnelName)
@@ -321,7 +348,7 @@ func toLocal() []expr.Any {
 	}
 }
 
-// markIs compares our bits of the packet mark, and setMark sets them.
+// markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits.
 func markIs(bits uint32) []expr.Any {
 	return append(maskedMark(Unsorted, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }

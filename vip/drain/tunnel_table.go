@@ -15,59 +15,61 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ringTable is the name of the tunnel's table in both families.
+// ringTable names the nftables table, one for each IP family, that passes misdirected packets around the ring of gateway hosts.
+// Packets get misdirected by a rehash, in which routers redistribute their flows over the hosts.
 const ringTable = "headgate_ring"
 
-// The sets of the table. The last two are filled by packets, and keyed by flow. So is openedName, with the TCP connections that began
-// here since the last rehash.
+// These are the table's sets. The rules themselves fill the last two, which are keyed by flow. They also fill the set "opened"
+// (openedName) with the TCP connections that began on this host since the last rehash.
 const (
-	membersSet   = "members"
-	routedSet    = "routed"
-	spreadSet    = "spread"
-	unsettledSet = "unsettled" // the protocols for which a rehash is recent
-	strangersSet = "strangers" // flows that were found at another host lately
-	deliveredSet = "delivered" // UDP flows of this host's processes, where connection tracking does not know them
+	membersSet   = "members"   // the addresses of the other hosts
+	routedSet    = "routed"    // the addresses that are announced over BGP
+	spreadSet    = "spread"    // the subset that all hosts announce at once
+	unsettledSet = "unsettled" // has TCP and UDP for a while after a rehash
+	strangersSet = "strangers" // flows that were recently found on another host
+	deliveredSet = "delivered" // UDP flows of local processes that connection tracking does not know
 )
 
-// foundSet names the set of the flows that were found so many steps ahead. nft 1.0.6 cannot load a rule that fills one map instead.
+// foundSet returns the name of the set of flows that were found on the host at the given distance in the ring. One map would be
+// simpler than a set for each host, but nft 1.0.6 cannot load a rule that fills such a map.
 func foundSet(steps int) string { return "found" + strconv.Itoa(steps) }
 
-// The counters of the table.
+// These counters record what has happened to packets.
 const (
-	searchedCounter  = "searched"  // sent round the ring
+	searchedCounter  = "searched"  // sent around the ring
 	forwardedCounter = "forwarded" // sent straight to one host
-	unclaimedCounter = "unclaimed" // back from a whole round
+	unclaimedCounter = "unclaimed" // returned, because no host has the flow
 	limitedCounter   = "limited"   // dropped, because there were too many searches
-	refusedCounter   = "refused"   // sent to the tunnel's port by something else than a member
+	refusedCounter   = "refused"   // sent to the tunnel's port by a machine outside the group
 )
 
-// PacketResults are the keys of [TunnelStatus.Packets].
+// PacketResults returns the keys of [TunnelStatus.Packets].
 func PacketResults() []string {
 	return []string{searchedCounter, forwardedCounter, unclaimedCounter, limitedCounter, refusedCounter}
 }
 
 const (
-	// foundLasts is how long a host is taken for that of a flow. Then it is searched again.
+	// foundTimeout is how long the host of a flow is cached. After that, the flow is searched for again.
 	foundLasts = time.Minute
-	// udpLasts is how long a UDP flow may pause. It is the longest default of connection tracking.
+	// udpIdleTimeout is how long a UDP flow may be idle. It equals the longest default timeout of connection tracking for UDP.
 	udpLasts = 3 * time.Minute
-	// timeWaitLasts is how long the kernel remembers a closed connection, and a little more.
+	// timeWaitTimeout is slightly longer than a socket stays in TIME_WAIT.
 	timeWaitLasts = 70 * time.Second
-	// stampChain has one rule, whose comment differs with each write.
+	// stampChain holds one rule with a random comment that changes with each write. It shows whether another program has replaced the table.
 	stampChain = "stamp"
 )
 
-// ringTables are the tables of both families.
+// ringTables manages the IPv4 and the IPv6 table together.
 type ringTables struct {
 	socket
-	stamp []byte
+	stamp []byte // the comment that was last written to stampChain
 }
 
 func (fam family) ringTable() *nftables.Table {
 	return &nftables.Table{Family: fam.table, Name: ringTable}
 }
 
-// among returns the addresses of the family as elements of a set.
+// addressElements returns those addresses that belong to this family, as set elements.
 func (fam family) among(all []netip.Addr) (some []nftables.SetElement) {
 	for _, a := range all {
 		if a.Is4() == fam.isIPv4() {
@@ -91,12 +93,13 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 		sets = append(sets, &nftables.Set{Name: name, KeyType: flow, Dynamic: true, HasTimeout: true, Size: openedMost})
 	}
 	for _, s := range sets {
-		s.Table, s.ID = fam.ringTable(), 1 // rules find sets by name; without an ID the library counts in a global variable
+		// Rules refer to the sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
+		s.Table, s.ID = fam.ringTable(), 1
 	}
 	return sets
 }
 
-// change carries out one transaction on both tables.
+// transact calls build for each family, and commits all changes in one transaction.
 func (r *ringTables) change(build func(*nftables.Conn, family) error) error {
 	conn, err := r.open()
 	for _, fam := range families() {
@@ -108,13 +111,14 @@ func (r *ringTables) change(build func(*nftables.Conn, family) error) error {
 		err = conn.Flush()
 	}
 	if err != nil {
-		r.close() // it may hold the rest of the transaction, or answers to it
+		r.close() // it may still hold unsent messages or unread responses
 		return fmt.Errorf("change the nftables tables %s (kernel modules nft_socket, nft_dup_ipv4, nft_dup_ipv6): %w", ringTable, err)
 	}
 	return nil
 }
 
-// write replaces rules and addresses. Counters and what packets have filled in stay. old is nil if it is unknown.
+// write replaces the rules and the address sets. It keeps the counters and the dynamic sets. old is the previously written layout, or
+// nil if that is unknown.
 func (r *ringTables) write(l, old *layout) error {
 	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
@@ -135,6 +139,7 @@ func (r *ringTables) write(l, old *layout) error {
 			conn.FlushSet(set)
 			faults = append(faults, put(conn.SetAddElements, set, fam.among(addresses)))
 		}
+		// The cached distances are invalid if the ring has changed.
 		for steps := 1; steps < len(l.ring) && (old == nil || !slices.Equal(old.ring, l.ring)); steps++ {
 			conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
 		}
@@ -146,13 +151,13 @@ func (r *ringTables) write(l, old *layout) error {
 		return errors.Join(faults...)
 	}
 	err := r.change(build)
-	if err != nil && old == nil && removeRingTables() == nil { // they may be those of another release
+	if err != nil && old == nil && removeRingTables() == nil { // another release may have left incompatible tables
 		return r.change(build)
 	}
 	return err
 }
 
-// unsettle begins the time after a rehash.
+// markRehash records that a rehash has just happened. Until the entries expire, the rules also search for packets that might be local.
 func (r *ringTables) unsettle() error {
 	return r.change(func(conn *nftables.Conn, fam family) error {
 		unsettled := &nftables.Set{Table: fam.ringTable(), Name: unsettledSet, HasTimeout: true}
@@ -164,7 +169,7 @@ func (r *ringTables) unsettle() error {
 	})
 }
 
-// intact reports that nobody has deleted or flushed the tables, or loaded older ones.
+// intact reports whether both tables still have the last written stamp, so nobody has deleted, flushed or replaced them.
 func (r *ringTables) intact() bool {
 	conn, err := r.open()
 	return err == nil && !slices.ContainsFunc(families(), func(fam family) bool {
@@ -173,7 +178,7 @@ func (r *ringTables) intact() bool {
 	})
 }
 
-// counters adds up the packets of both families. Those that cannot be read are left out.
+// counters returns each counter, summed over both families. It skips a family whose counters cannot be read.
 func (r *ringTables) counters() map[string]uint64 {
 	packets := map[string]uint64{}
 	conn, err := r.open()

@@ -15,23 +15,26 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// This file decides which probes run when, and turns their outcomes into faults. experiments.go has the probes themselves.
+// With direct server return (DSR), the gateway host passes client packets unchanged to a Kubernetes node, which responds to the client
+// directly. Periodic checks verify that this works for each node. This file schedules the checks, and turns repeated failures into
+// faults, which exclude a node from DSR. The probes themselves are in experiments.go.
 const (
 	// A check runs every checkInterval, and every retryInterval while a failure is not confirmed yet.
 	checkInterval, retryInterval = 10 * time.Second, 500 * time.Millisecond
-	// confirmFailures must occur in a row before a node is left out.
+	// confirmFailures is the number of consecutive failures after which a node is excluded.
 	confirmFailures = 3
-	// A node returns after it has not failed for minHold. That time doubles with each relapse, up to maxHold. After maxHold, the node
-	// also returns if its probes are inconclusive.
+	// An excluded node is used again when a check passes and none has failed for the hold time. The hold time starts at minHold, and
+	// doubles with each new exclusion up to maxHold. After maxHold without a failure, an inconclusive check is enough.
 	minHold, maxHold = 15 * time.Second, 10 * time.Minute
-	// A host starts at most checksPerSecond, however many ports and nodes there are, and knows at most maxChecks.
+	// However many ports and nodes there are, a host starts at most checksPerSecond checks, and tracks at most maxChecks.
 	checksPerSecond, maxChecks = 8, 8192
-	// routinePerSecond of them may be neither new nor suspicious. Each costs about 1 ms of CPU time, which an idle host pays for ever.
+	// routinePerSecond is the lower limit that applies to checks which are neither new nor suspicious. Each check costs about 1 ms of CPU
+	// time, and routine checks run forever, even on an idle host.
 	routinePerSecond = 4
 )
 
-// checkKey names a check. With a port, it asks whether the node serves that port. Without one, it asks whether packets with a client's
-// source address reach the node.
+// checkKey identifies a check. With a port, the check tests whether the node serves that service address and port. Without a port, it
+// is the node's source check, which tests whether packets with a client's source address reach the node.
 type checkKey struct {
 	node netip.Addr
 	port netip.AddrPort
@@ -39,13 +42,13 @@ type checkKey struct {
 
 func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.port.Addr()} }
 
-// job is what one run of a check needs.
+// job holds the parameters for one run of a check.
 type job struct {
 	checkKey
-	network reach.Network // in which the node is
-	// control is the pod or NodePort for the check of a port.
+	network reach.Network // the network that contains the node
+	// control is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
 	control netip.AddrPort
-	// The check of source addresses needs an open TCP port behind the node. It tries these two; either may be zero.
+	// The source check needs an open TCP port behind the node. It tries these two, of which either may be unset.
 	servicePort, healthPort netip.AddrPort
 }
 
@@ -53,14 +56,14 @@ func (j job) pathTo(to netip.AddrPort) pathprobe.Path {
 	return pathprobe.Path{Interface: j.network.Interface, Source: j.network.Source, Node: j.node, To: to}
 }
 
-// check is the history of one checkKey.
+// check holds the schedule and the recent results of one check.
 type check struct {
 	job
 	next     time.Time
 	running  bool
 	last     outcome
-	failures int // in a row
-	failing  bool
+	failures int       // consecutive failures
+	failing  bool      // the failure is confirmed, and the node is excluded
 	failed   time.Time // when a failure was last confirmed
 	hold     time.Duration
 }
@@ -71,7 +74,7 @@ func (c *check) urgent() bool { return c.next.IsZero() || c.suspicious() }
 // suspicious reports whether the check has failed, but not often enough to leave the node out.
 func (c *check) suspicious() bool { return c.failures > 0 && !c.failing }
 
-// count takes in the outcome of a run.
+// recordOutcome updates the check's state with the result of a run, and schedules the next run.
 func (c *check) count(o outcome, now time.Time) {
 	c.last = o
 	if o == failed {
@@ -87,7 +90,7 @@ func (c *check) count(o outcome, now time.Time) {
 		c.failing = quiet < maxHold && (o != passed || quiet < c.hold)
 	case c.failures >= confirmFailures:
 		if quiet > 2*maxHold {
-			c.hold = 0 // an old fault is no reason to call this one a relapse
+			c.hold = 0 // the last fault was long ago, so start again at minHold
 		}
 		c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
 		c.failing = true
@@ -100,12 +103,12 @@ func (c *check) count(o outcome, now time.Time) {
 	}
 }
 
-// checks are those of one host. The lock of the Keeper guards them.
+// checks holds all checks of this host. It is guarded by the mutex of its owner.
 type checks struct {
 	all    map[checkKey]*check
-	faults []fault   // of the failing checks, sorted
-	stale  bool      // the ports have changed since all was made
-	second time.Time // in which checks were last started
+	faults []fault   // the faults of the failing checks, sorted
+	stale  bool      // the ports have changed since the checks were planned
+	second time.Time // the second in which checks were last started
 }
 
 // dueChecks returns the jobs that should start now. Suspicious checks go first, and then those that have waited longest.
@@ -142,11 +145,13 @@ func (k *Keeper) dueChecks(now time.Time) (jobs []job) {
 	return jobs
 }
 
-// planChecks makes the checks equal to what the ports need. A check that stays keeps its history. It needs the lock.
+// planChecks adds and removes checks to match the current service ports. Remaining checks keep their history. The caller must hold the
+// lock.
 func (k *Keeper) planChecks() {
 	jobs := map[checkKey]job{}
 	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
-		if p := k.ports[key]; p.on && p.wish != nil { // before the ipMode is VIP, no node would answer
+		// Check only the ports that have DSR turned on. Nodes do not serve the address until the Service's ipMode is VIP.
+		if p := k.ports[key]; p.on && p.wish != nil {
 			k.addJobs(jobs, p)
 		}
 	}
@@ -164,6 +169,7 @@ func (k *Keeper) planChecks() {
 	k.listFaults()
 }
 
+// addJobs adds a source check for each node of a service port and, if the port can be probed, a port check.
 func (k *Keeper) addJobs(jobs map[checkKey]job, p *port) {
 	s := p.service
 	for _, n := range p.wish.Nodes {
@@ -183,7 +189,8 @@ func (k *Keeper) addJobs(jobs map[checkKey]job, p *port) {
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
-			if control := p.wish.Controls[node]; s.Has(control) { // only the peers have been checked for forbidden addresses
+			// use only the service's backends, which are checked for forbidden addresses
+			if control := p.wish.Controls[node]; s.Has(control) {
 				j.control = control
 			}
 			jobs[j.checkKey] = j
@@ -208,7 +215,7 @@ func (k *Keeper) runCheck(ctx context.Context, j job) {
 		return
 	}
 	if sources := k.checks.all[checkKey{node: j.node}]; sources != nil && j.port.IsValid() && result == passed {
-		sources.servicePort = j.port // unlike the first port of the node, this one is known to answer
+		sources.servicePort = j.port // let the source check use a port that is known to respond
 	}
 	wasFailing := c.failing
 	c.running = false
@@ -225,7 +232,7 @@ func (k *Keeper) runCheck(ctx context.Context, j job) {
 	k.Wake()
 }
 
-// listFaults updates checks.faults. It needs the lock.
+// updateFaults rebuilds checks.faults from the failing checks. The caller must hold the lock.
 func (k *Keeper) listFaults() {
 	var faults []fault
 	for key, c := range k.checks.all {

@@ -7,28 +7,30 @@ import (
 	"headgate/gateway/forward"
 )
 
-// When direct return ends, its open connections stay with their nodes. The nodes serve them only while the Service has the ipMode VIP,
-// so the daemon keeps that mode for as long as this file calls a port in use.
+// With direct server return (DSR), Kubernetes nodes respond to clients directly. When DSR is turned off for a service port, its open
+// connections stay on their nodes. The nodes serve them only while the Service's status has the ipMode VIP. The daemon therefore keeps
+// that mode for as long as inUse returns true.
 const (
 	// minDrain gives the other hosts time to read their flow tables and to report open connections.
 	minDrain = 5 * time.Second
-	// maxDrain ends the wait for connections that never close. One that its pod has reset also looks open, for three hours.
+	// maxDrain limits the wait for connections that never close. A connection that the pod has reset also looks open, for three hours.
 	maxDrain = time.Hour
 )
 
-// drainState describes the connections of a port whose direct return has ended.
+// drainState tracks the remaining connections of a port after DSR was turned off.
 type drainState struct {
-	ended time.Time // zero if it has never been on
+	ended time.Time // when DSR was turned off; zero if it was never on
 	open  bool      // the last scan of this host's flow table found a TCP connection
 }
 
-// draining reports whether this host still has connections of a direct return that has ended.
+// draining reports whether DSR is off for the port, but this host still has DSR connections to it.
 func (p *port) draining() bool { return !p.on && p.drain.open }
 
-// inUse reports whether any host may have connections with direct return to a port. It needs the lock.
+// inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
 func (k *Keeper) inUse(key forward.Key, p *port) bool {
 	if t, needed := p.target(); needed && k.probes[t].obstacle != "" {
-		return false // the nodes answer ARP for the address, so they must lose it at once
+		// A probe has found that the nodes reply to ARP for the service address. They must give it up immediately, without draining.
+		return false
 	}
 	switch age := time.Since(p.drain.ended); {
 	case p.on, age < minDrain:
@@ -38,6 +40,7 @@ func (k *Keeper) inUse(key forward.Key, p *port) bool {
 	case p.draining():
 		return true
 	}
+	// Check whether another live host reports that it is still draining this port.
 	for _, m := range k.members {
 		if m.gone.IsZero() && slices.Contains(m.draining, fingerprint(key)) {
 			return true

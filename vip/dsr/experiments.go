@@ -8,13 +8,17 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// Silence alone proves nothing: a NetworkPolicy may admit the clients, but not the edge host. So each probe has a control that differs
-// from it only in the thing under test. A check fails only if the probe fails and its control passes.
+// The checks in this file test whether direct server return works through a Kubernetes node. A missing response alone proves nothing,
+// because a NetworkPolicy may admit the clients but not this host. So each probe has a control probe, which differs only in the
+// property under test. A check fails only if the probe fails and the control probe succeeds.
 
-// Prober sends the probes. pathprobe.Prober is the real one, and documents the methods.
+// Prober sends the probes. It is implemented by pathprobe.Prober.
 type Prober interface {
+	// Answers reports whether the path's destination responds to a TCP handshake that is sent through the node.
 	Answers(ctx context.Context, path pathprobe.Path) (bool, error)
+	// Delivers reports whether a packet with the given source address reaches the path's destination.
 	Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error)
+	// Connects reports whether an ordinary TCP connection from source to peer succeeds.
 	Connects(ctx context.Context, source netip.Addr, peer netip.AddrPort) bool
 }
 
@@ -27,7 +31,8 @@ const (
 	failed
 )
 
-// run returns inconclusive together with any error.
+// run performs the job's check once. A job with a port checks that the node serves this port. A job without a port checks that packets
+// with foreign source addresses reach the node. If run returns an error, the outcome is inconclusive.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.network.Down || !j.network.Source.IsValid() {
 		return inconclusive, nil
@@ -56,7 +61,8 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	return inconclusive, errors.Join(errs...)
 }
 
-// checkPort asks the node for the service address. The control connects to the node's pod from the same source address.
+// checkPort tests whether the node responds on the service address. The control probe connects to the node's pod from the same source
+// address.
 func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 	path := j.pathTo(j.port)
 	answered, err := prober.Answers(ctx, path)
@@ -71,7 +77,8 @@ func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 	return inconclusive, nil
 }
 
-// checkSources sends a packet with a source address that is not this host's. The control is the same packet from the host's own address.
+// checkSources tests whether a packet with a foreign source address gets through, as a client's packet must. The control probe is the
+// same packet from this host's own address.
 func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Path) (outcome, error) {
 	delivered, err := prober.Delivers(ctx, path, remoteSource(j.node))
 	if delivered {
@@ -83,7 +90,8 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 	if delivered, err = prober.Delivers(ctx, path, path.Source); err != nil || !delivered {
 		return inconclusive, err
 	}
-	// A node without a default route drops remote sources by its reverse path filter, and still serves the clients in its own network.
+	// A node without a default route drops remote sources in its reverse path filter, but can still serve clients in its own network. So
+	// try a source from that network before failing the check.
 	neighbor, found := j.neighborSource(path)
 	if !found {
 		return inconclusive, nil
@@ -97,8 +105,8 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 	return failed, nil
 }
 
-// remoteSource stands for a client in another network. Nobody has these addresses: the first is the dummy address for ICMP errors
-// (RFC 7600), and the second is reserved for benchmarks (RFC 5180).
+// remoteSource returns a source address that represents a client in another network. No real host has these addresses: the IPv4
+// address is the dummy address for ICMP errors (RFC 7600), and the IPv6 address is reserved for benchmarks (RFC 5180).
 func remoteSource(like netip.Addr) netip.Addr {
 	if like.Is4() {
 		return netip.MustParseAddr("192.0.0.8")
@@ -106,11 +114,12 @@ func remoteSource(like netip.Addr) netip.Addr {
 	return netip.MustParseAddr("2001:2::8")
 }
 
-// neighborSource stands for a client in the node's network. The address may belong to somebody, but nothing is ever sent to it.
+// neighborSource returns a source address that represents a client in the node's network. Another machine may own the address, but no
+// packet is ever sent to it.
 func (j job) neighborSource(path pathprobe.Path) (netip.Addr, bool) {
 	prefix := j.network.Prefix.Masked()
 	for _, a := range []netip.Addr{j.node.Next(), j.node.Prev(), j.node.Next().Next(), j.node.Prev().Prev()} {
-		// The first and the last address of an IPv4 network are no valid sources.
+		// The first and the last address of an IPv4 network are not valid as sources.
 		usable := prefix.Contains(a.Prev()) && prefix.Contains(a.Next())
 		if usable && a != path.Source && a != path.To.Addr() {
 			return a, true
