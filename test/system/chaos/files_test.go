@@ -17,7 +17,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// files breaks what lies on disk and in memory, with a folder of manifests in the cluster's place.
+// testStorageFaults runs the scenarios in which the gateway's disk or nginx's shared memory fails.
+//
+// Most of them concern the state log. The daemon appends every update ("push") that it sends to nginx to this file, and nginx loads
+// the file when it starts, so that it can serve without the daemon.
 func files(t *testing.T) {
 	t.Parallel()
 	for _, part := range []struct {
@@ -37,7 +40,7 @@ func files(t *testing.T) {
 	}
 }
 
-// folder is a gateway in front of a folder of manifests.
+// fileGateway is a gateway that reads its manifests from a folder instead of a cluster.
 type folder struct{ *gateway }
 
 func newFolder(t *testing.T) *folder {
@@ -54,18 +57,18 @@ func (f *folder) load() *traffic {
 	return f.startLoad(f.target())
 }
 
-// host makes an Ingress of its own and waits until it is served.
+// addHost adds an Ingress for NAME.test, and waits until it is served.
 func (f *folder) host(name string) {
 	f.t.Helper()
 	f.Write(name+".yaml", ingress(name, name+".test", "f"))
 	f.serves(target{"http://" + name + ".test/", "f"})
 }
 
-// dictFull: the proxy's memory does not hold what there is; it is made larger, and nothing was lost meanwhile.
+// testSharedMemoryFull adds more routes than fit into nginx's shared dictionary. The daemon must enlarge it without losing a request.
 func dictFull(f *folder) {
 	f.start()
 	l := f.load()
-	before := f.Await(f.t, "well", well)
+	before := f.Await(f.t, "the gateway is healthy", well)
 	var many []string
 	for n := range 2500 {
 		many = append(many, ingress(fmt.Sprintf("many-%d", n), fmt.Sprintf("many-%d.test", n), "f"))
@@ -73,7 +76,7 @@ func dictFull(f *folder) {
 	f.Write("many.yaml", many...)
 	f.serves(target{"http://many-2499.test/", "f"})
 	f.serves(target{"http://many-0.test/", "f"})
-	s := f.Await(f.t, "all of them", func(s admin.Status) bool { return well(s) && s.Counts.Hosts > 2500 })
+	s := f.Await(f.t, "all hosts are served", func(s admin.Status) bool { return well(s) && s.Counts.Hosts > 2500 })
 	if s.Reloads["resize"] == 0 || s.Proxy.DictCapacityBytes <= before.Proxy.DictCapacityBytes {
 		f.t.Errorf("reloads %v, capacity %d, was %d: want it larger", s.Reloads, s.Proxy.DictCapacityBytes, before.Proxy.DictCapacityBytes)
 	}
@@ -81,7 +84,7 @@ func dictFull(f *folder) {
 	l.stop()
 }
 
-// disk mounts a small disk of its own as the state directory. It goes with the test.
+// mountSmallDisk mounts a 1 MiB file system on the state directory until the test ends.
 func (f *folder) disk() {
 	f.t.Helper()
 	product.Must(f.t, os.MkdirAll(f.StateDir, 0o750))
@@ -95,35 +98,36 @@ func (f *folder) disk() {
 	})
 }
 
-// diskFull: pushes go on, it is told that the state log is not written, and once there is room it is whole again.
+// testDiskFull checks that changes are still served while the disk is full, and that the status reports the error.
+// Once there is space again, the state log must catch up with the changes that it missed.
 func diskFull(f *folder) {
 	f.disk()
 	f.start()
 	l := f.load()
-	f.Await(f.t, "well", well)
+	f.Await(f.t, "the gateway is healthy", well)
 	f.fill()
 	var hosts []string
-	for n := range 50 { // more than what is left of the log's last page
+	for n := range 50 { // more than fits into the last page that the log has already allocated
 		hosts = append(hosts, ingress(fmt.Sprintf("full-%d", n), fmt.Sprintf("full-%d.test", n), "f"))
 	}
 	f.Write("full.yaml", hosts...)
 	f.serves(target{"http://full-49.test/", "f"})
 	f.host("fuller")
-	s := f.Await(f.t, "the full disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" })
+	s := f.Await(f.t, "the full disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" })
 	if !strings.Contains(s.StateLog.Error, unix.ENOSPC.Error()) {
 		f.t.Errorf("the status says %q of a full disk", s.StateLog.Error)
 	}
 	l.awaitRequests(30)
 	product.Must(f.t, os.Remove(filepath.Join(f.StateDir, "ballast")))
-	f.Await(f.t, "written again", well)
+	f.Await(f.t, "the state log is written again", well)
 	l.stop()
 	f.restartAlone()
 	f.serves(target{"http://fuller.test/", "f"})
 	f.start()
-	f.Await(f.t, "well", well)
+	f.Await(f.t, "the gateway is healthy", well)
 }
 
-// fill leaves not a byte on the disk.
+// fillDisk writes the file "ballast" until the disk is full.
 func (f *folder) fill() {
 	f.t.Helper()
 	ballast, err := os.Create(filepath.Join(f.StateDir, "ballast"))
@@ -132,10 +136,10 @@ func (f *folder) fill() {
 	for err == nil {
 		_, err = ballast.Write(block)
 	}
-	_ = ballast.Close() // it is full: that is what it is for
+	_ = ballast.Close() // errors are expected on a full disk
 }
 
-// restartAlone ends the daemon, kills nginx and starts that alone.
+// restartNginxWithoutDaemon stops the daemon and restarts nginx, which then has only the state log to serve from.
 func (f *folder) restartAlone() {
 	f.t.Helper()
 	f.Stop()
@@ -143,24 +147,24 @@ func (f *folder) restartAlone() {
 	f.startNginx()
 }
 
-// diskReadOnly: the disk went read-only, as a file system does on an error. The daemon that starts then serves anyway.
+// testDiskReadOnly remounts the disk read-only, as the kernel does after an I/O error. The daemon must still start and serve changes.
 func diskReadOnly(f *folder) {
 	f.disk()
 	f.start()
 	l := f.load()
-	f.Await(f.t, "well", well)
+	f.Await(f.t, "the gateway is healthy", well)
 	f.Kill()
 	f.remount(unix.MS_RDONLY)
 	f.start()
 	f.host("read-only")
-	s := f.Await(f.t, "the read-only disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
+	s := f.Await(f.t, "the read-only disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
 	if !strings.Contains(s.StateLog.Error, unix.EROFS.Error()) {
 		f.t.Errorf("the status says %q of a read-only disk", s.StateLog.Error)
 	}
 	l.awaitRequests(30)
 	f.remount(0)
 	f.host("writable")
-	f.Await(f.t, "written again", well)
+	f.Await(f.t, "the state log is written again", well)
 	l.stop()
 	f.restartAlone()
 	f.serves(target{"http://read-only.test/", "f"})
@@ -174,17 +178,18 @@ func (f *folder) remount(flags uintptr) {
 	}
 }
 
-// stateLogDamaged: nginx serves the last state that is whole, or none and says why; a daemon puts everything right.
+// testStateLogDamaged damages the state log in several ways, and starts nginx without the daemon. nginx must report the damage, and
+// serve the last intact state if there is one. The next daemon must repair the log.
 func stateLogDamaged(f *folder) {
 	f.start()
 	f.serves(f.target())
-	f.Await(f.t, "well", well)
+	f.Await(f.t, "the gateway is healthy", well)
 	log := filepath.Join(f.StateDir, "state.log")
 	for n, damage := range []struct {
 		name   string
 		do     func(text []byte, whole int) []byte
-		serves bool   // what lies in the undamaged part
-		says   string // of the rest
+		serves bool   // whether an intact state remains for nginx to serve
+		says   string // a part of the error that nginx reports
 	}{
 		{"truncated", func(text []byte, _ int) []byte { return text[:len(text)-7] }, true, "cut short"},
 		{"torn header", func(text []byte, whole int) []byte { return text[:whole+9] }, true, "header"},
@@ -199,11 +204,11 @@ func stateLogDamaged(f *folder) {
 			outer := f.t
 			f.t = t
 			defer func() { f.t = outer }()
-			f.Await(f.t, "well", well)
+			f.Await(f.t, "the gateway is healthy", well)
 			whole := size(t, log)
 			late := fmt.Sprintf("late-%d", n)
 			f.host(late) // its push is the last one in the log
-			f.Await(f.t, "well", well)
+			f.Await(f.t, "the gateway is healthy", well)
 			f.Stop()
 			text, err := os.ReadFile(log)
 			product.Must(t, err)
@@ -214,7 +219,7 @@ func stateLogDamaged(f *folder) {
 			if !strings.Contains(state.Loaded.Error, damage.says) {
 				t.Errorf("nginx says %+v, want %q in it", state.Loaded, damage.says)
 			}
-			want := http.StatusServiceUnavailable // without a state, nobody knows which hosts there are
+			want := http.StatusServiceUnavailable // not 404, because nginx cannot know which hostnames exist
 			if damage.serves {
 				want = http.StatusOK
 			}
@@ -224,10 +229,10 @@ func stateLogDamaged(f *folder) {
 			f.start()
 			f.serves(f.target())
 			f.serves(target{"http://" + late + ".test/", "f"})
-			f.Await(f.t, "well", well)
+			f.Await(f.t, "the gateway is healthy", well)
 			f.restartAlone()
 			if got, err := f.answers("http://" + late + ".test/"); got != http.StatusOK {
-				t.Errorf("from the mended log: %d, %v", got, err)
+				t.Errorf("with the repaired state log: %d, %v", got, err)
 			}
 			f.start()
 		})
@@ -241,12 +246,13 @@ func size(t *testing.T, path string) int {
 	return int(info.Size())
 }
 
-// otherSchema gives the log's first push another schema, with a checksum that fits: as a later version would write it.
+// withUnknownSchema changes the schema version in the log's first batch and updates the checksum, as if a later release had written it.
 func otherSchema(text []byte) []byte {
+	// A batch header consists of a magic number (4 bytes), flags (4), the revision (8), the payload's length (4) and the checksum (4).
 	const file, header = 8, 24
 	batch := text[file:]
 	payload := batch[header : header+int(binary.BigEndian.Uint32(batch[16:]))]
-	// B, the key's length, the value's, "schema", the number.
+	// The first record consists of a type (1 byte), the key's length (2), the value's length (4), the key "schema" and the version.
 	payload[1+2+4+len("schema")] = '9'
 	sum := crc32.NewIEEE()
 	_, _ = sum.Write(batch[4:20])

@@ -21,24 +21,24 @@ import (
 	"headgate/test/kit/product"
 )
 
-// gateway is one headgate with the nginx that it keeps. The proxy outlives the daemon, as on an edge host.
+// gateway is a headgate daemon and the nginx that it manages. As in production, nginx keeps running when the daemon exits.
 type gateway struct {
 	*product.Gateway
-	t       *testing.T // the part that is running
-	rate    int        // of its load
-	control *luapush.Client
+	t       *testing.T      // the subtest that is currently running
+	rate    int             // the client load, in requests per second
+	control *luapush.Client // a client of nginx's control socket
 }
 
-// mark is the present end of the log.
+// logOffset returns the current length of the log, for a later call of awaitLog.
 func (g *gateway) mark() int { return len(g.Log.String()) }
 
-// told waits until the text was logged after the mark: the status shows an event before the log does.
+// awaitLog waits until the log contains text after the offset. A log line can appear later than the same event in the status.
 func (g *gateway) told(mark int, text string) {
 	g.t.Helper()
 	product.Mentions(g.t, text, func() string { return g.Log.String()[mark:] })
 }
 
-// newGateway starts nothing yet. settings must have a section proxy.
+// newGateway prepares a gateway without starting it. settings is YAML for headgate.yaml, and must include the section "proxy".
 func newGateway(t *testing.T, rate int, settings string) *gateway {
 	t.Helper()
 	g := &gateway{Gateway: product.NewGateway(t, settings), t: t, rate: rate}
@@ -56,20 +56,21 @@ func newGateway(t *testing.T, rate int, settings string) *gateway {
 	return g
 }
 
-// start starts a daemon and waits until it answers.
+// startDaemon starts the daemon and waits until it responds to status requests.
 func (g *gateway) start() {
 	g.t.Helper()
 	g.Start()
 	g.Await(g.t, "the new daemon answers", func(s admin.Status) bool { return s.PID == g.Cmd.Process.Pid })
 }
 
-// well: everything was read, everything is served.
+// isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
+// the latest revision of the configuration.
 func well(s admin.Status) bool {
 	return s.Ready && s.Source.Synced && s.Source.Healthy && !s.LastKnownGood && s.Error == "" && s.Rival == "" &&
 		s.Proxy.Reachable && s.StateLog.Error == "" && s.Revision.Desired == s.Revision.Applied && s.StateLog.Revision == s.Revision.Applied
 }
 
-// proxyState asks nginx itself.
+// proxyState queries nginx's control socket directly, bypassing the daemon.
 func (g *gateway) proxyState() (luapush.State, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -86,7 +87,7 @@ func (g *gateway) mustProxyState() luapush.State {
 	return s
 }
 
-// serves waits until the gateway answers so.
+// awaitServed waits until a request for the target's URL gets the expected body.
 func (g *gateway) serves(to target) {
 	g.t.Helper()
 	client := g.loadConfig().Client()
@@ -94,7 +95,7 @@ func (g *gateway) serves(to target) {
 	product.Eventually(g.t, func() error { return get(client, to.url, to.want) })
 }
 
-// answers gives the status of one request.
+// getStatusCode sends one request and returns the status code of the response.
 func (g *gateway) answers(url string) (int, error) {
 	client := g.loadConfig().Client()
 	defer client.CloseIdleConnections()
@@ -106,7 +107,7 @@ func (g *gateway) answers(url string) (int, error) {
 	return res.StatusCode, res.Body.Close()
 }
 
-// awaitCode waits until a request is answered with the status.
+// awaitStatusCode waits until a request for the URL gets the wanted status code.
 func (g *gateway) awaitCode(url string, want int) {
 	g.t.Helper()
 	product.Eventually(g.t, func() error {
@@ -126,10 +127,10 @@ type nginxProcess struct {
 
 func (p nginxProcess) master() bool { return strings.HasPrefix(p.title, "nginx: master process") }
 
-// worker: it takes requests (one that is shutting down has another title).
+// isActiveWorker reports whether the process is a worker that accepts requests. A worker that is shutting down has a different title.
 func (p nginxProcess) worker() bool { return p.title == "nginx: worker process" }
 
-// nginx lists the gateway's nginx processes that live: all of them have the runtime directory as their working directory.
+// nginxProcesses lists the live nginx processes of this gateway. It recognizes them by their working directory.
 func (g *gateway) nginx() []nginxProcess {
 	entries, err := os.ReadDir("/proc")
 	product.Must(g.t, err)
@@ -148,6 +149,7 @@ func (g *gateway) nginx() []nginxProcess {
 		if errors.Join(err1, err2) != nil {
 			continue
 		}
+		// In /proc/PID/stat, the command in parentheses is followed by the state and the parent's PID. The states Z and X mean dead.
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		parent, err := strconv.Atoi(fields[1])
 		title := strings.TrimRight(strings.ReplaceAll(string(line), "\x00", " "), " ")
@@ -168,7 +170,7 @@ func (g *gateway) masters() (pids []int) {
 	return pids
 }
 
-// workers are those that take requests.
+// workerPIDs returns the workers that accept requests.
 func (g *gateway) workers() (pids []int) {
 	for _, p := range g.nginx() {
 		if p.worker() {
@@ -178,7 +180,7 @@ func (g *gateway) workers() (pids []int) {
 	return pids
 }
 
-// master waits until there is exactly one.
+// awaitSingleMaster waits until exactly one nginx master runs, and returns its PID.
 func (g *gateway) master() int {
 	g.t.Helper()
 	var pids []int
@@ -191,7 +193,7 @@ func (g *gateway) master() int {
 	return pids[0]
 }
 
-// killProcesses kills with SIGKILL and returns once they are dead.
+// killProcesses sends SIGKILL to the processes, and waits until they are dead.
 func killProcesses(t testing.TB, pids ...int) {
 	t.Helper()
 	for _, pid := range pids {
@@ -224,13 +226,13 @@ func (g *gateway) killNginx() {
 		if len(pids) == 0 {
 			return
 		}
-		// The master first, or it would start new workers.
+		// Kill the master first, because it would otherwise replace the killed workers.
 		master := g.masters()
 		killProcesses(g.t, append(master, pids...)...)
 	}
 }
 
-// startNginx starts nginx as its unit would: dead sockets removed, the configuration that lies there.
+// startNginx starts nginx without the daemon, as its systemd unit would: it removes stale sockets and uses the existing nginx.conf.
 func (g *gateway) startNginx() {
 	g.t.Helper()
 	sockets, err := filepath.Glob(filepath.Join(g.RuntimeDir, "proxy", "*"))
@@ -243,11 +245,12 @@ func (g *gateway) startNginx() {
 	cmd.Stdout, cmd.Stderr = g.Log, g.Log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	product.Must(g.t, cmd.Start())
-	go func() { _ = cmd.Wait() }() // reaped whenever it ends
+	go func() { _ = cmd.Wait() }() // avoids a zombie
 	g.mustProxyState()
 }
 
-// listening waits until the gateway answers on both ports. That it accepts connections says less: nginx -t does, too.
+// awaitListening waits until the gateway responds over HTTP and HTTPS. A successful connection would not be enough, because `nginx -t`
+// also opens the ports for a moment.
 func (g *gateway) listening() {
 	g.t.Helper()
 	client := g.loadConfig().Client()
@@ -266,10 +269,10 @@ func (g *gateway) listening() {
 
 var errNoMaster = errors.New("no master runs")
 
-// pause is for moments at random, which no event marks.
+// pause sleeps. Tests use it where there is no event to wait for, such as before a kill at a random moment.
 func pause(d time.Duration) { time.Sleep(d) }
 
-// caughtUp: the worker has used the revision.
+// checkWorkerRevision returns an error unless the worker with this PID has loaded at least this revision, without errors.
 func caughtUp(workers []luapush.Worker, pid int, revision uint64) error {
 	for _, r := range workers {
 		if r.PID == pid {

@@ -14,20 +14,21 @@ import (
 	"headgate/test/kit/product"
 )
 
-// target is what the load asks for, and what must come back.
+// target is a URL that the clients request, and the response that they expect.
 type target struct {
 	url  string // http://host/ or https://host/
-	want string // the whole body
+	want string
 }
 
-// traffic is load of which a request may fail only while a part of its path is being killed.
+// traffic is the client load during a chaos scenario. The scenario records when it kills nginx processes, and requests may fail only
+// in those intervals.
 type traffic struct {
 	*load.Generator
 	t *testing.T
 
-	mu      sync.Mutex // guards what follows
-	kills   []interval // of parts that requests pass through
-	outages []interval // times in which nothing listened
+	mu      sync.Mutex // guards the fields below
+	kills   []interval // when processes that handle requests were being killed
+	outages []interval // when no process was listening
 }
 
 type interval struct {
@@ -38,8 +39,8 @@ func (i interval) touches(from, to time.Time) bool { return !to.Before(i.from) &
 
 // The rates of the load, in requests a second.
 const (
-	busy   = 500 // some requests are in flight whenever the proxy is disturbed
-	steady = 50  // for faults of the source, which last for many seconds
+	busy   = 500 // keeps some requests in flight whenever nginx is disturbed
+	steady = 50  // for faults of the API server, which last many seconds
 )
 
 func (g *gateway) loadConfig() load.Config {
@@ -58,12 +59,12 @@ func (g *gateway) startLoad(targets ...target) *traffic {
 	return l
 }
 
-// get fails unless the answer is 200 with that body.
+// get returns an error unless the response has status 200 and the wanted body.
 func get(client *http.Client, url, want string) error {
 	return load.Get(context.Background(), client, url).Expect(want)
 }
 
-// kill runs f, which kills something that requests pass through. What is under way between its start and its end may fail.
+// allowInFlightFailures runs action, which kills processes that handle requests. Any request that is in flight meanwhile may fail.
 func (l *traffic) kill(f func()) {
 	from := time.Now()
 	f()
@@ -72,8 +73,7 @@ func (l *traffic) kill(f func()) {
 	l.kills = append(l.kills, interval{from, time.Now()})
 }
 
-// outage runs f, at whose start nothing listens any more and at whose end something does again. Until then nobody can
-// be connected.
+// allowOutage runs action, which stops nginx and starts it again. Connections may be refused meanwhile.
 func (l *traffic) outage(f func()) {
 	from := time.Now()
 	f()
@@ -88,10 +88,10 @@ func (l *traffic) awaitRequests(n int) {
 	product.Must(l.t, l.Await(n, product.WaitTimeout))
 }
 
-// stop ends the load and fails the test for each request that had no reason to fail.
+// stopAndCheck ends the load, and fails the test for each failed request that no recorded kill or outage explains.
 func (l *traffic) stop() {
 	l.t.Helper()
-	l.awaitRequests(40) // the load goes on a moment after the last event
+	l.awaitRequests(40) // catches failures shortly after the last event
 	s := l.Stop()
 	excused, outage := 0, 0
 	for _, f := range s.Failures {
@@ -101,18 +101,18 @@ func (l *traffic) stop() {
 		case under(l.outages, f) && refused(f.Err):
 			outage++
 		default:
-			l.t.Errorf("%s failed without a part of its way being killed, after %v: %v", f.URL, f.Came.Sub(f.Sent), f)
+			l.t.Errorf("%s failed outside any kill or outage, after %v: %v", f.URL, f.Came.Sub(f.Sent), f)
 		}
 	}
 	var down time.Duration
 	for _, o := range l.outages {
 		down += o.to.Sub(o.from)
 	}
-	l.t.Logf("%d requests, %d failed in flight in what was killed, %d while nothing listened (%v)",
+	l.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
 		s.Requests, excused, outage, down.Round(time.Millisecond))
 }
 
-// under reports whether a request was on its way within one of the intervals.
+// wasInFlightDuring reports whether the request's lifetime overlaps one of the intervals.
 func under(list []interval, f load.Answer) bool {
 	for _, i := range list {
 		if i.touches(f.Sent, f.Came) {
@@ -122,8 +122,8 @@ func under(list []interval, f load.Answer) bool {
 	return false
 }
 
-// refused: the connection was not accepted by anybody. A reset says the same: before a cold start nginx -t binds the
-// ports and listens for some milliseconds, and what was queued there is reset when it ends.
+// isConnectionRefused reports whether no server accepted the connection. A reset also counts: before nginx starts, `nginx -t` listens
+// on the ports for some milliseconds, and the queued connections are reset when it exits.
 func refused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET)
 }

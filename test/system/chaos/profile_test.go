@@ -16,8 +16,10 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// identity is an Ingress whose peers are spoken to with a certificate of its own: nginx.conf needs a profile for it, and that
-// a file with a private key. The size of its buffers says which one it is.
+// This file tests a crash of the daemon while it writes a new nginx.conf.
+
+// reloadManifests returns an Ingress that uses a new client certificate towards its backend. Serving it takes a new nginx.conf and a
+// new private key file. Each round has its own proxy buffer size, which shows from which round an nginx.conf is.
 func (f *folder) identity(n int) []string {
 	return []string{
 		product.TLSSecret("peers", certificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
@@ -32,14 +34,14 @@ func (f *folder) identity(n int) []string {
 
 func bufferKiB(n int) int { return 48 + n }
 
-// moment is one in which the daemon is killed.
+// killPoint is a step of writing the new configuration, at which the test kills the daemon.
 type moment struct {
 	name string
 	come func() bool
 }
 
-// moments are told by what has just appeared in the runtime directory. Whoever looks too late for one of them sees the
-// configuration, which comes last.
+// killPoints returns the steps, which the test detects by watching the files in the runtime directory.
+// Polling can miss a short step, so a step also counts as reached once nginx.conf has been replaced, which is the last step.
 func (f *folder) moments(random *rand.Rand) []moment {
 	conf := filepath.Join(f.RuntimeDir, "nginx.conf")
 	before, _ := os.Stat(conf)
@@ -51,15 +53,15 @@ func (f *folder) moments(random *rand.Rand) []moment {
 		return err == nil && !os.SameFile(before, now)
 	}
 	return []moment{
-		{"a file with a key", func() bool { return len(f.list("tls")) > keys || installed() }},
-		{"the candidate", func() bool { return candidate() || installed() }},
-		{"the end of the candidate", func() bool {
+		{"a new key file", func() bool { return len(f.list("tls")) > keys || installed() }},
+		{"the creation of nginx.conf.new", func() bool { return candidate() || installed() }},
+		{"the removal of nginx.conf.new", func() bool {
 			now := candidate()
 			tested = tested || now
 			return tested && !now || installed()
 		}},
-		{"the configuration", installed},
-		{"no file at all", func() bool { return time.Now().After(at) }},
+		{"the replacement of nginx.conf", installed},
+		{"a random time", func() bool { return time.Now().After(at) }},
 	}
 }
 
@@ -68,7 +70,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// list names what lies below a folder of the runtime directory, sorted.
+// listRuntimeFiles returns the sorted paths of all files in a subfolder of the runtime directory, relative to that directory.
 func (f *folder) list(name string) []string {
 	var found []string
 	root := filepath.Join(f.RuntimeDir, name)
@@ -77,23 +79,23 @@ func (f *folder) list(name string) []string {
 			rest, _ := filepath.Rel(f.RuntimeDir, path)
 			found = append(found, rest)
 		}
-		return nil // what vanishes meanwhile is not there
+		return nil // ignore files that vanish during the walk
 	})
 	slices.Sort(found)
 	return found
 }
 
-// killedBeforeReload: the daemon is killed between the first file of a new configuration and its reload. What lies on disk then
-// is whole: nginx alone, started again, serves the old state or the new one; and when a daemon was there again, nothing is left
-// that only the dead one knew, keys least of all.
+// testDaemonKilledBeforeReload kills the daemon 20 times while it prepares a reload of nginx. The files on disk must always be
+// consistent, so that a restarted nginx can serve either the old or the new state. The next daemon must remove all orphaned files,
+// especially private keys.
 func killedBeforeReload(f *folder) {
 	f.start()
 	served, round := f.identity(0), 0
 	f.Write("peers.yaml", served...)
 	l := f.load()
 	f.awaitBuffer(round)
-	f.tidy("a gateway that is well")
-	s := f.Await(f.t, "well", well)
+	f.tidy("before the first kill")
+	s := f.Await(f.t, "the gateway is healthy", well)
 	random := seed.Rand(f.t)
 	for n := 1; n <= 20; n++ {
 		moments := f.moments(random)
@@ -106,7 +108,7 @@ func killedBeforeReload(f *folder) {
 			}
 		}
 		f.Kill()
-		if n%4 == 0 {
+		if n%4 == 0 { // in some rounds, nginx also restarts before the daemon is back
 			l.outage(func() {
 				l.kill(f.killNginx)
 				f.startNginx()
@@ -115,13 +117,13 @@ func killedBeforeReload(f *folder) {
 				f.t.Errorf("round %d, killed at %s: nginx alone answers %d, %v", n, moment.name, got, err)
 			}
 		}
-		if n%3 == 0 { // the author has thought better of it
+		if n%3 == 0 { // in some rounds, the user reverts the change while the daemon is down
 			f.Write("peers.yaml", served...)
 		} else {
 			served, round = next, n
 		}
 		f.start()
-		s = f.Await(f.t, "well again", well)
+		s = f.Await(f.t, "the gateway is healthy again", well)
 		f.awaitBuffer(round)
 		f.tidy(fmt.Sprintf("round %d, killed at %s", n, moment.name))
 	}
@@ -129,7 +131,7 @@ func killedBeforeReload(f *folder) {
 	l.stop()
 }
 
-// awaitBuffer waits until the profile of round n is the one in nginx.conf.
+// awaitConfigOfRound waits until nginx.conf has the buffer size of round n, and the gateway is healthy.
 func (f *folder) awaitBuffer(n int) {
 	f.t.Helper()
 	product.Eventually(f.t, func() error {
@@ -139,13 +141,14 @@ func (f *folder) awaitBuffer(n int) {
 		}
 		return err
 	})
-	f.Await(f.t, "the profile is served", well)
+	f.Await(f.t, "the new nginx.conf is in use", well)
 }
 
-// lasting are the files of a runtime directory that a gateway which is well has.
-var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|admin/(admin\.sock|daemon\.lock)|proxy/[a-z-]+\.sock|lua/.*|temp/cache\d\d)$`)
+// permanentFiles matches the files that belong in the runtime directory of a healthy gateway.
+var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|` +
+	`admin/(admin\.sock|daemon\.lock)|proxy/[a-z-]+\.sock|lua/.*|temp/cache\d\d)$`)
 
-// tidy waits until nothing is left over.
+// awaitNoOrphanedFiles waits until the daemon has cleaned up. step names the situation in the failure message.
 func (f *folder) tidy(what string) {
 	f.t.Helper()
 	product.Eventually(f.t, func() error {
@@ -156,8 +159,8 @@ func (f *folder) tidy(what string) {
 	})
 }
 
-// leftovers lists what lies in the runtime directory and belongs to nobody: neither to a gateway that is well, nor to one of
-// the two configurations on disk, which name the files with keys that they need.
+// orphanedFiles lists the files in the runtime directory that are not permanentFiles, and that neither the current nor the previous
+// nginx.conf references.
 func (f *folder) leftovers() []string {
 	f.t.Helper()
 	var named string

@@ -23,7 +23,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// daemonKilled: the proxy goes on, and the next daemon takes it over as it is.
+// This file has the chaos scenarios for nginx and for the daemon that configures it. The daemon sends each update, called a push, to
+// nginx's control socket. Each push has a revision number. Client load runs during every scenario.
+
+// testDaemonKilled checks that nginx keeps serving without the daemon, and that the next daemon adopts it without a reload.
 func daemonKilled(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
@@ -33,7 +36,7 @@ func daemonKilled(w *world) {
 	if now := w.master(); now != master {
 		w.t.Errorf("the master was %d and is %d now that the daemon is dead", master, now)
 	}
-	w.change() // while nobody watches
+	w.change() // a change while no daemon runs
 	w.start()
 	w.changeServed()
 	s := w.Await(w.t, "adopted", well)
@@ -65,7 +68,7 @@ func webSocketOverReloads(w *world) {
 	w.changeServed()
 	product.Must(w.t, socket.says("and a push"))
 	l.stop()
-	_ = socket.conn.Close() // the worker that holds it may end now
+	_ = socket.conn.Close() // lets the old worker that served it exit
 	product.Eventually(w.t, func() error {
 		if all := w.nginx(); len(all) != 3 {
 			return fmt.Errorf("a master and two workers should be left: %v", all)
@@ -74,7 +77,8 @@ func webSocketOverReloads(w *world) {
 	})
 }
 
-// nginxKilled: nginx alone serves what it served last, before any daemon has said anything.
+// testNginxKilled restarts nginx while no daemon runs. nginx must restore its last state from the state log on disk.
+// The next daemon must then need neither a push nor a reload.
 func nginxKilled(w *world) {
 	w.change()
 	w.changeServed()
@@ -100,7 +104,7 @@ func nginxKilled(w *world) {
 	l.stop()
 }
 
-// masterKilled: the workers serve on until another master has their listeners.
+// testMasterKilled kills nginx's master. Its workers must keep serving until a new master has taken over their listening sockets.
 func masterKilled(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
@@ -113,20 +117,20 @@ func masterKilled(w *world) {
 	l.stop()
 }
 
-// onlyOf waits until no nginx process is left but of that master.
+// awaitOnlyProcessesOf waits until the given master and its workers are the only nginx processes.
 func (w *world) onlyOf(master int) {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
 		for _, p := range w.nginx() {
 			if p.pid != master && p.parent != master {
-				return fmt.Errorf("of another master than %d: %v", master, p)
+				return fmt.Errorf("a process does not belong to master %d: %v", master, p)
 			}
 		}
 		return nil
 	})
 }
 
-// masterKilledAlone: the daemon that comes finds a dead socket and workers without a master.
+// testMasterKilledWithoutDaemon kills both the daemon and nginx's master. The next daemon must replace the orphaned workers.
 func masterKilledAlone(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
@@ -141,7 +145,7 @@ func masterKilledAlone(w *world) {
 	l.stop()
 }
 
-// rawPush speaks the protocol of the control socket by hand.
+// rawPush is a connection to nginx's control socket on which a test writes HTTP by hand, in order to send incomplete pushes.
 type rawPush struct {
 	net.Conn
 	answer *bufio.Reader
@@ -155,7 +159,8 @@ func (w *world) rawPush() *rawPush {
 	return &rawPush{conn, bufio.NewReader(conn)}
 }
 
-// head writes the headers of a part whose body has n bytes.
+// writeHeaders writes the request headers for one part of a push, such as "1/2". pusher identifies the sender, and base is the
+// revision that the push builds on.
 func (p *rawPush) head(pusher string, revision, base uint64, part string, n int) error {
 	_, err := fmt.Fprintf(p, "PUT /v1/state HTTP/1.1\r\nHost: control\r\nContent-Length: %d\r\nX-Headgate-Schema: %d\r\n"+
 		"X-Headgate-Pusher: %s\r\nX-Headgate-Revision: %d\r\nX-Headgate-Base: %d\r\nX-Headgate-Part: %s\r\n\r\n",
@@ -163,7 +168,7 @@ func (p *rawPush) head(pusher string, revision, base uint64, part string, n int)
 	return err
 }
 
-// begin sends the first of two parts: the lock is taken, a body is added that nothing refers to yet.
+// beginPush sends only the first of two parts. nginx then holds its push lock for this sender, and waits for the second part.
 func (w *world) begin(pusher string) *rawPush {
 	w.t.Helper()
 	revision := w.mustProxyState().Revision
@@ -182,7 +187,8 @@ func write(p *rawPush, b []byte) error {
 	return err
 }
 
-// strayBody is a record of a body.
+// unusedRecord returns a valid record for a push. It stores a value that no route refers to, so it does not affect any request.
+// The format is: the type 'B', the key's length, the value's length, the key and the value.
 func strayBody() []byte {
 	key, value := strings.Repeat("ab", 16), bytes.Repeat([]byte("x"), 8<<10)
 	record := binary.BigEndian.AppendUint16([]byte{'B'}, uint16(len(key)))
@@ -190,7 +196,7 @@ func strayBody() []byte {
 	return append(append(record, key...), value...)
 }
 
-// workerKilledInPush: the other half of the push never comes; the next push does not care.
+// testWorkersKilledDuringPush kills the workers in the middle of a push. That push must have no effect, and the next push must succeed.
 func workerKilledInPush(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
@@ -201,14 +207,15 @@ func workerKilledInPush(w *world) {
 	product.Must(w.t, errors.Join(p.head("half", revision+1, revision, "2/2", len(body)), write(p, body[:9])))
 	l.kill(func() { killProcesses(w.t, w.workers()...) })
 	if now := w.mustProxyState().Revision; now != revision {
-		w.t.Errorf("half a push made revision %d of %d", now, revision)
+		w.t.Errorf("half a push changed the revision to %d from %d", now, revision)
 	}
 	w.change()
 	w.changeServed()
 	l.stop()
-	w.Await(w.t, "the push after", well)
+	w.Await(w.t, "the next push has succeeded", well)
 }
 
+// testTruncatedPush closes the connection in the middle of a push. That push must have no effect, and the next push must succeed.
 func pushCut(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
@@ -218,15 +225,16 @@ func pushCut(w *world) {
 		product.Must(w.t, errors.Join(p.head("cut", revision+1, revision, part, len(body)), write(p, body[:len(body)/2]), p.Close()))
 	}
 	if now := w.mustProxyState().Revision; now != revision {
-		w.t.Errorf("a cut push made revision %d of %d", now, revision)
+		w.t.Errorf("a truncated push changed the revision to %d from %d", now, revision)
 	}
 	w.change()
 	w.changeServed()
 	l.stop()
-	w.Await(w.t, "the push after", well)
+	w.Await(w.t, "the next push has succeeded", well)
 }
 
-// twoDaemons: a second one is told to go away; one that pushes anyway is seen, and does not break anything.
+// testTwoDaemons checks that a second daemon refuses to start. If another sender pushes to nginx anyway, the running daemon must
+// report that sender and recover.
 func twoDaemons(w *world) {
 	l := w.load()
 	second := w.Command("run")
@@ -237,7 +245,7 @@ func twoDaemons(w *world) {
 		w.t.Errorf("a second daemon says %q and ends with %v; it should be told which PID to stop", out, err)
 	}
 
-	// One that is pushing at this moment.
+	// Another sender is in the middle of a push.
 	mark := w.mark()
 	p := w.begin("rival")
 	w.change()
@@ -245,9 +253,9 @@ func twoDaemons(w *world) {
 	w.told(mark, "another daemon pushes to this proxy")
 	_ = p.Close()
 	w.changeServed()
-	w.Await(w.t, "alone again", well)
+	w.Await(w.t, "the other sender is no longer reported", well)
 
-	// One that has pushed: its state is not ours, ours comes back.
+	// Another sender completes a push that deletes a hostname. The daemon must restore its own state.
 	rival := luapush.New(luapush.Config{Socket: filepath.Join(w.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
 	defer rival.Close()
 	state := w.mustProxyState()
@@ -262,14 +270,14 @@ func twoDaemons(w *world) {
 	w.Await(w.t, "the usurper is shown", func(s admin.Status) bool { return s.Rival == "usurper" })
 	w.changeServed()
 	l.stop()
-	w.Await(w.t, "alone again", well)
+	w.Await(w.t, "the other sender is no longer reported", well)
 }
 
-// binaryUpgraded: nginx is replaced the way its documentation says, with a daemon that goes along: it retires the workers
-// of the old master and pushes to the new one.
+// testNginxBinaryUpgrade starts a new nginx master with SIGUSR2, as nginx's documentation describes.
+// The daemon must notice that, push to the new master, and shut down the workers of the old master.
 func binaryUpgraded(w *world) {
 	l := w.load()
-	// nginx takes no USR2 from a parent that lives: a daemon of before has started this one.
+	// nginx ignores SIGUSR2 while the process that started it is still alive, so restart the daemon first.
 	w.Kill()
 	w.start()
 	l.awaitRequests(20)
@@ -282,10 +290,10 @@ func binaryUpgraded(w *world) {
 		if len(masters) != 2 {
 			return fmt.Errorf("masters %v", masters)
 		}
-		after = masters[0] + masters[1] - before
+		after = masters[0] + masters[1] - before // whichever of the two PIDs is not the old one
 		return nil
 	})
-	w.change() // in the middle of it
+	w.change() // a change while both masters run
 	w.Await(w.t, "handed over", func(s admin.Status) bool { return well(s) && s.Proxy.MasterPID == after })
 	w.t.Logf("handed over in %v", time.Since(began).Round(time.Millisecond))
 	w.changeServed()

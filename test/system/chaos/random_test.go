@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// randomKills kills a random part at a random moment, for 30 s or HEADGATE_CHAOS, while requests run and the cluster
-// changes.
+// testRandomKills kills headgate's daemon, nginx's master, an nginx worker or the API server at random moments, while clients send
+// requests and Ingresses change. It runs for 30 s, or for the duration in the environment variable HEADGATE_CHAOS.
 func randomKills(w *world) {
 	length := 30 * time.Second
 	var err error
@@ -25,10 +25,11 @@ func randomKills(w *world) {
 	apiUp := true
 	for end := time.Now().Add(length); time.Now().Before(end); {
 		if apiUp {
-			w.change() // and nobody waits for it
+			w.change() // does not wait until the change is served
 		}
-		// A random moment: within the push of the change, between, or long after it.
+		// Depending on the delay, the kill happens while the daemon sends the change to nginx, or shortly or long after that.
 		pause(time.Duration(random.IntN(600)) * time.Millisecond)
+		// A name is repeated to make that process a more likely victim.
 		part := []string{"daemon", "daemon", "master", "master", "worker", "worker", "worker", "API server"}[random.IntN(8)]
 		killed[part]++
 		switch part {
@@ -39,7 +40,7 @@ func randomKills(w *world) {
 		case "master":
 			killProcesses(w.t, w.anyMaster(random))
 		case "worker":
-			// With all workers of a dead master killed, too, nobody would be left to listen: that is another test.
+			// Spare the last worker. If the master were dead too, nothing would listen, and testNginxKilled covers that case.
 			if workers := w.workers(); len(workers) > 1 {
 				l.kill(func() { killProcesses(w.t, workers[random.IntN(len(workers))]) })
 			}
@@ -62,7 +63,7 @@ func randomKills(w *world) {
 	w.t.Logf("killed %v within %v", killed, length)
 }
 
-// anyMaster waits until there is one: it may have been killed a moment ago.
+// randomMaster returns the PID of a random nginx master. If the last master was just killed, it waits for the replacement.
 func (w *world) anyMaster(random *rand.Rand) int {
 	w.t.Helper()
 	var masters []int

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// echoWebSocket agrees to the upgrade and sends back what comes. The frames of RFC 6455 are none of the gateway's
-// business: after the 101 it carries bytes.
+// echoWebSocket accepts a WebSocket upgrade and echoes the bytes that it receives. It does not implement WebSocket frames, because the
+// gateway only copies bytes after the 101 response.
 func echoWebSocket(w http.ResponseWriter, r *http.Request) {
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -27,7 +27,7 @@ func echoWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// webSocket is an open one.
+// webSocket is the client's side of an upgraded connection through the gateway to echoWebSocket.
 type webSocket struct {
 	conn   net.Conn
 	answer *bufio.Reader
@@ -46,12 +46,12 @@ func openWebSocket(t *testing.T, address, host string) *webSocket {
 	res, err := http.ReadResponse(s.answer, nil)
 	product.Must(t, err)
 	if res.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatalf("the answer to the upgrade is %d", res.StatusCode)
+		t.Fatalf("the upgrade request got status %d", res.StatusCode)
 	}
 	return s
 }
 
-// says sends a line and wants it back.
+// checkEcho sends a line, and returns an error unless the same line comes back.
 func (s *webSocket) says(line string) error {
 	if _, err := fmt.Fprintln(s.conn, line); err != nil {
 		return err

@@ -24,24 +24,25 @@ import (
 	"headgate/test/kit/product"
 )
 
-// world is a cluster with a gateway in front.
+// environment is the fixture of a chaos scenario: a real API server, and a gateway that reads its objects from that server.
 type world struct {
 	*gateway
 	cluster    *apiserver.Cluster
-	api        *apiProxy // between the daemon and the API server
-	kubeconfig string    // where the daemon looks
-	changes    int
-	present    string // the manifest of the last change, "" before the first
+	api        *apiProxy // injects faults between the daemon and the API server
+	kubeconfig string    // the path of the daemon's kubeconfig
+	changes    int       // the number of calls of applyChange
+	present    string    // the Ingress that applyChange created last, if any
 }
 
-// The addresses of the backends: local in the test's network namespace, and no loopback ones, which the API server refuses.
+// The addresses of the backends. They are local in the test's network namespace.
+// Loopback addresses would not work, because the API server rejects them in EndpointSlices.
 const (
 	backendA = "10.244.0.1:8080"
 	backendB = "10.244.0.2:8080"
 	backendF = "10.244.0.3:8080"
 )
 
-// always are the requests of the load: two hosts, one of them over TLS.
+// permanentTargets returns the requests of the client load. Their Ingresses exist in every scenario.
 func always() []target {
 	return []target{{"http://plain.test/", "a"}, {"https://tls.test/", "a"}}
 }
@@ -67,7 +68,7 @@ publish: {addresses: [192.0.2.1]}
 	return w
 }
 
-// objects are what every part serves.
+// baseManifests returns the objects that exist in every scenario.
 func objects(c *tls.Certificate) string {
 	return product.Class("headgate") + product.Service{Name: "a"}.At(backendA) + product.Service{Name: "b"}.At(backendB) +
 		product.TLSSecret("tls", c) + "---" + ingress("plain", "plain.test", "a") + `---
@@ -92,7 +93,7 @@ spec:
 `, name, host, service)
 }
 
-// certificate is valid for a day from notBefore on.
+// newCertificate returns a self-signed certificate that is valid for a day from notBefore.
 func certificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
 	t.Helper()
 	return product.Sign(t, nil, nil, &x509.Certificate{
@@ -100,8 +101,8 @@ func certificate(t *testing.T, host string, notBefore time.Time) *tls.Certificat
 	})
 }
 
-// serveBackend answers every request with name after a few milliseconds, so that some are always in flight; a request
-// to upgrade becomes a WebSocket that sends back what it gets.
+// serveBackend starts a backend that responds with its name. It delays each response by 5 ms, so that some requests are always in
+// flight. On a WebSocket, it echoes what it receives.
 func serveBackend(t *testing.T, address, name string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
@@ -121,10 +122,11 @@ func serveBackend(t *testing.T, address, name string) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// load asks for what is always there.
+// startDefaultLoad starts sending requests to permanentTargets.
 func (w *world) load() *traffic { return w.startLoad(always()...) }
 
-// change makes another Ingress through the API server, and takes the one of the last change away.
+// applyChange creates an Ingress with a new hostname, and deletes the Ingress of the previous call.
+// Scenarios use it to check that updates from the cluster still reach nginx.
 func (w *world) change() {
 	w.t.Helper()
 	w.changes++
@@ -138,7 +140,7 @@ func (w *world) change() {
 
 func (w *world) changeHost() string { return fmt.Sprintf("change-%d.test", w.changes) }
 
-// changeServed waits until the last change is served and the one before is not.
+// awaitChangeServed waits until the hostname of the last applyChange is served, and the previous hostname gets 404.
 func (w *world) changeServed() {
 	w.t.Helper()
 	w.serves(target{"http://" + w.changeHost() + "/", "b"})
@@ -147,8 +149,8 @@ func (w *world) changeServed() {
 	}
 }
 
-// settled makes a change and proves that it is everywhere: in the daemon, in the proxy, in every worker, on disk and in
-// the cluster; and that no process is left over.
+// assertRecovered runs after each scenario. It applies a change, and checks that the change reaches the daemon, every nginx worker and
+// the state log on disk. It also checks that no stray nginx process is left.
 func (w *world) settled() {
 	w.t.Helper()
 	if w.t.Failed() {
@@ -162,7 +164,7 @@ func (w *world) settled() {
 	w.processes(s)
 }
 
-// everyWorker asks until each worker of the newest generation has used the newest revision.
+// awaitWorkersUpToDate sends requests until every active nginx worker reports the latest revision of the configuration.
 func (w *world) everyWorker(s admin.Status) {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
@@ -189,7 +191,8 @@ func (w *world) everyWorker(s admin.Status) {
 	})
 }
 
-// sameOnDisk: what nginx would load after a restart is what it has.
+// awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory.
+// The state consists of values ("bodies"), which are stored under their hashes, and of names that point to those hashes.
 func (w *world) sameOnDisk() {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
@@ -197,6 +200,7 @@ func (w *world) sameOnDisk() {
 		if err != nil {
 			return err
 		}
+		// Open a copy, because the daemon is still using the original.
 		twin := filepath.Join(w.t.TempDir(), "state.log")
 		if err := os.WriteFile(twin, text, 0o600); err != nil {
 			return err
@@ -223,7 +227,7 @@ func (w *world) sameOnDisk() {
 	})
 }
 
-// processes: one master, which the daemon knows, its workers, and nothing that a dead one left.
+// awaitNoStrayProcesses waits until the daemon's nginx master is the only master, and all active workers are its children.
 func (w *world) processes(s admin.Status) {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
@@ -237,7 +241,7 @@ func (w *world) processes(s admin.Status) {
 	})
 }
 
-// published: the address stands in the status of the last change's Ingress.
+// awaitIngressStatus waits until the daemon has written its address to the status of the Ingress that applyChange created last.
 func (w *world) published() {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
@@ -254,7 +258,7 @@ func (w *world) published() {
 	})
 }
 
-// token is a fresh one of a ServiceAccount in headgate-system.
+// newToken returns a new token for a ServiceAccount in the namespace headgate-system.
 func (w *world) token(account string) string {
 	w.t.Helper()
 	return tokenIn(w.t, w.cluster.ServiceAccountKubeconfig(w.t, "headgate-system", account))

@@ -18,7 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// poolOfTwo gives the settings of each of two edge hosts that share a pool.
+// sharedPoolSettings returns a function that generates the configuration for each of two edge hosts.
+// The hosts share a pool, from which LoadBalancer Services and Gateways get their virtual IP addresses (VIPs).
 func poolOfTwo(t *testing.T) func(host string) string {
 	t.Helper()
 	key := filepath.Join(t.TempDir(), "key")
@@ -33,11 +34,12 @@ loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addre
 	}
 }
 
-// Addresses stay with their Services, and new ones are given, when another host gets the Lease and after an outage of the API server.
+// The edge host that holds a Kubernetes Lease allocates the addresses. Existing Services must keep their addresses, and new Services
+// must get one, after the Lease has moved to another host and after an outage of the API server.
 func TestAllocationOutlivesItsWriter(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
 	pool, services := poolOfTwo(t), l.API.Client.CoreV1().Services("default")
-	var names []string // in the order of their addresses
+	var names []string // names[i] is the Service that must have the address 10.50.0.(150+i)
 	add := func(name string) {
 		l.Expose(name, "", "type: LoadBalancer, "+port)
 		names = append(names, name)
@@ -62,6 +64,7 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 		answer()
 	}
 
+	// This Service already has an address from MetalLB. headgate must serve that address without rewriting the status.
 	add("adopted")
 	adopted, err := services.Patch(t.Context(), "adopted", types.MergePatchType, []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.150"}]}}}`),
 		metav1.PatchOptions{FieldManager: "metallb"}, "status")
@@ -73,13 +76,13 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	first := l.Local.AddEdge(brisk + pool("first")).Start()
 	serves(first)
 	second.Start().AwaitPeers("web", allRouted)
-	second.Reload(pool("second")) // its first pool needs no restart
+	second.Reload(pool("second")) // adding the first pool to a running host needs no restart
 	serves(second)
 	for _, p := range l.Pods() {
 		p.ServeUDP(5353)
 	}
-	// The second host is the preferred owner of these addresses. If they moved to it during the check, the first host would miss the end
-	// of a connection, and the drain would last its whole hour (docs/reference/direct-return.md).
+	// Wait until the addresses have moved to the second host, their preferred owner. If they moved during checkDirectReturn, the first
+	// host would miss the end of a connection, and would wait an hour for it to close (see docs/reference/direct-return.md).
 	l.Await(func() error {
 		if held := second.Shell("ip -4 address show"); !strings.Contains(held, "10.50.0.151/") {
 			return fmt.Errorf("%s has not taken its addresses: %s", second.Name, held)
@@ -93,7 +96,8 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	add("second")
 	serves(second)
 
-	// The Services come back in the other order, to a host that has lost its state and has only the notes on the Lease.
+	// Delete two Services, and recreate them in reverse order after the host has lost its local state.
+	// They must get their old addresses back, because freed addresses are recorded on the Lease.
 	for _, name := range []string{"first", "second"} {
 		product.Must(t, services.Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
@@ -117,7 +121,7 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	second.StartDaemon()
 	answer()
 	l.API.Resume(t)
-	// Nobody has released the Lease, which would take half a minute to expire.
+	// The killed daemon did not release the Lease. Delete it, instead of waiting 30 s for it to expire.
 	if err := l.API.Client.CoordinationV1().Leases("headgate-system").DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +132,8 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	}
 }
 
-// Each host serves a Gateway alone on the same VIP while the API server is away, also after a restart of its daemon.
+// While the API server is down, each host in turn restarts its daemon and becomes the only host that holds VIPs.
+// Both hosts must serve the Gateway on the same VIP.
 func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW})
 	l.API.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
@@ -142,9 +147,15 @@ func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
 	l.API.Apply(t, `
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
 ---
-{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec: {gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP}]}
 ---
-{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: web}
+spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}`)
 	first.Start()
 	second.Start()
 	vip := l.Local.IPv4(150).String()

@@ -8,7 +8,11 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// The pods see the service address as source, and their replies must find it by each way, past kube-proxy's rules for that address.
+// The edge host's kernel forwards a LoadBalancer Service to the pods over one of three paths: a direct route from the nodes' network,
+// a VXLAN tunnel from a remote network, or NodePorts if the tunnel is blocked.
+//
+// On the first two paths, the pods see the Service's own address as the source. Their replies must get back to the edge host, although
+// kube-proxy has rules for that address on every node.
 func TestLoadBalancerByEachWay(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
 	var edge *cnilab.Edge
@@ -17,13 +21,14 @@ func TestLoadBalancerByEachWay(t *testing.T) {
 		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}", brisk, way, address))
 		l.Expose(way, "", "type: LoadBalancer, ports: [{port: 80, targetPort: 8080}], loadBalancerClass: example.com/"+way)
 		edge.Start().AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", way))
+		// No Ingress has this hostname, so a successful response cannot have come through nginx.
 		traffic := l.StartTraffic(address, "unknown-to-the-proxy")
 		traffic.AwaitPods(address, l.Pods()...)
 		edge.Daemon.Stop(syscall.SIGTERM)
-		traffic.Expect(way+", while the daemon stops", 0)
+		traffic.Expect(way+", while the daemon stops", 0) // no request may fail
 		traffic.Stop()
 	}
-	l.Router.Drop("udp dport 8472")
+	l.Router.Drop("udp dport 8472") // blocks VXLAN
 	edge.StartDaemon()
 	edge.AwaitPeers("web", allNodePorts)
 	l.StartTraffic(l.Remote.IPv4(150), "unknown-to-the-proxy").AwaitPods(anySource, l.Pods()...)

@@ -8,7 +8,8 @@ import (
 	"headgate/test/kit/replacement"
 )
 
-// Clients notice nothing while one cluster replaces another. bench/clusters runs the same scenario, and reports the failover time.
+// TestReplaceACluster moves traffic step by step from an old cluster ("blue") to a new one ("green") behind the same edge hosts.
+// No step may fail a request or reload nginx. bench/clusters runs the same scenario, and reports the failover time.
 func TestReplaceACluster(t *testing.T) {
 	product.LookAt(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
@@ -18,6 +19,7 @@ func TestReplaceACluster(t *testing.T) {
 			t.Errorf("%s: %d failures in %d requests, and %d reloads", step.Name, len(step.Failures), step.Requests, step.Reloads)
 		}
 	}
+	// The shares are measured while 10 % of the traffic is meant to go to the new cluster.
 	for _, share := range result.Shares {
 		if math.Abs(share.Percent-10) > 2 {
 			t.Errorf("%s: green got %.1f %% of %d requests, want 8 to 12 %%", share.Kind, share.Percent, share.Requests)

@@ -1,6 +1,6 @@
-// Package cni proves that edge hosts reach the pods of clusters as they come, without a route made by hand. Every case
-// runs under load and counts failed requests: none where nothing died that served, otherwise at most those in flight.
-// How long things take is measured by bench/reach.
+// Package cni checks that edge hosts, which are outside the cluster, reach pods with common CNI plugins and without manual routes.
+// Every test runs under load and counts failed requests. Only requests that are in flight to a dying node or pod may fail.
+// The tests do not check timings, which bench/reach measures.
 package cni
 
 import (
@@ -20,15 +20,16 @@ var binary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
-	// A case waits for probes and time-outs more than half of its time, so two cores have room for three. -parallel overrides this.
+	// A test spends more than half of its time waiting for probes and timeouts, so even two cores can run three. -parallel overrides this.
 	_ = flag.Set("test.parallel", strconv.Itoa(max(3, runtime.GOMAXPROCS(0))))
 	product.Main(m, &binary)
 }
 
 const (
-	// brisk shortens the waits of a test.
+	// fastProbes is a headgate.yaml fragment that shortens the probe interval and the drain time, to speed tests up.
 	brisk = "reach: {probeInterval: 1s, drain: 2s}\n"
 
+	// Expected endpoints for AwaitPeers. Each entry names a node, and how the edge host reaches the pod on that node.
 	allRouted    = "n1 route, n2 route, n3 route"
 	allNodePorts = "n1 nodeport, n2 nodeport, n3 nodeport"
 	twoRouted    = "n1 route, n2 route"
@@ -36,7 +37,7 @@ const (
 	port = "ports: [{port: 80, targetPort: 8080}]"
 )
 
-// anySource is for requests that a node masquerades.
+// anySource tells AwaitPods to accept any source address. It is for requests that a node masquerades.
 var anySource netip.Addr
 
 func newLab(t *testing.T, c cnilab.Config) *cnilab.Lab {
@@ -47,15 +48,15 @@ func newLab(t *testing.T, c cnilab.Config) *cnilab.Lab {
 	return cnilab.New(t, c)
 }
 
-// serve starts an edge host, and puts it under load once it has these peers for "web".
+// startEdgeWithTraffic starts an edge host, waits until the Service "web" has the wanted endpoints, and starts sending requests to it.
 func serve(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, peers string) *cnilab.Traffic {
 	t.Helper()
 	edge.Start().AwaitPeers("web", peers)
 	return l.StartTraffic(edge.IPv4, "web")
 }
 
-// With the default settings, pods are reached directly, or behind a router through NodePorts. A node that dies leaves the upstream
-// although the API still calls it and its pods ready.
+// With each CNI plugin, an edge host in the nodes' network must reach the pods directly, and a host behind a router must use NodePorts.
+// When a node dies, the host must stop using its pod, although the API server still lists both as ready.
 func TestStockClustersAndTheDeathOfANode(t *testing.T) {
 	t.Parallel()
 	for _, c := range []cnilab.Config{
@@ -77,7 +78,7 @@ func TestStockClustersAndTheDeathOfANode(t *testing.T) {
 				t.Fatalf("headgate reach: %v\n%s", err, text)
 			}
 			traffic.AwaitPods(edge.IPv4, l.Pods()...)
-			traffic.Expect("from the first answer on", 0)
+			traffic.Expect("since the first response", 0)
 
 			remote.AwaitPeers("web", allNodePorts)
 			throughNodePorts := l.StartTraffic(remote.IPv4, "web")
@@ -92,7 +93,7 @@ func TestStockClustersAndTheDeathOfANode(t *testing.T) {
 			l.Nodes[2].Heal()
 			edge.AwaitPeers("plain", allRouted)
 			traffic.AwaitPods(edge.IPv4, l.Pods()...)
-			traffic.Expect("it comes back", 0)
+			traffic.Expect("the node comes back", 0)
 		})
 	}
 }

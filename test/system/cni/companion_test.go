@@ -6,7 +6,8 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// Behind a router, an edge host has no way into Cilium's pod network. It serves a ClusterIP Service through a companion NodePort Service.
+// An edge host behind a router cannot reach Cilium's pod network. To serve a ClusterIP Service anyway, headgate creates a "companion":
+// a second Service of type NodePort for the same pods. No request may fail, even while a pod is replaced.
 func TestCompanionBehindARouter(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
 	l.Expose("plain", "", port)
@@ -19,6 +20,7 @@ func TestCompanionBehindARouter(t *testing.T) {
 	traffic.Expect("through the companion", 0)
 
 	node := l.Nodes[2]
+	// The evicted pod keeps serving until the edge host has stopped using its node.
 	node.Pods[0].Evict(func() { edge.AwaitPeers("plain", "n1 nodeport, n2 nodeport") })
 	traffic.AwaitPods(edge.IPv4, node.AddPod())
 	traffic.Expect("a pod is replaced", 0)

@@ -14,15 +14,19 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// checkDirectReturn has the real kube-proxy serve addresses of the edge's pool, with a strict reverse path filter. The pods answer UDP on
-// port 5353.
+// checkDirectReturn tests direct server return (DSR) for a LoadBalancer Service with the given addresses. With DSR, the edge host
+// passes packets to a node without translating them, and kube-proxy delivers them, so the pods see the client IP. The function then
+// turns DSR off, and checks the transition.
+//
+// All machines use strict reverse path filtering. The caller must make the pods serve UDP on port 5353.
 func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
 	for _, h := range []*cnilab.Host{edge.Host, l.Nodes[0].Host, l.Nodes[1].Host, l.Nodes[2].Host} {
 		h.Shell("for i in all eth0; do echo 1 >/proc/sys/net/ipv4/conf/$i/rp_filter; done")
 	}
 	apply := func(annotations string) {
 		l.Expose("direct", fmt.Sprintf("headgate.io/loadBalancerIPs: %q, %s", strings.Join(addresses, ","), annotations),
-			"type: LoadBalancer, externalTrafficPolicy: Local, ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}]")
+			"type: LoadBalancer, externalTrafficPolicy: Local, "+
+				"ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}]")
 	}
 	awaitMode := func(want corev1.LoadBalancerIPMode) {
 		t.Helper()
@@ -34,6 +38,8 @@ func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotatio
 			return nil
 		})
 	}
+	// awaitPods waits until all pods respond over TCP and UDP on each address.
+	// wantSource returns the source IP that a pod must see for a given address of the Service.
 	awaitPods := func(seen func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
 		t.Helper()
 		for _, text := range addresses {
@@ -60,7 +66,7 @@ func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotatio
 	awaitMode(corev1.LoadBalancerIPModeVIP)
 	pods := l.Pods()
 	awaitPods(client, pods...)
-	l.Await(func() error { // kube-proxy serves clients in the cluster itself
+	l.Await(func() error { // a pod must also reach the address, through kube-proxy alone
 		_, err := pods[0].Ask("tcp", addresses[0]+":80")
 		return err
 	})
@@ -76,7 +82,8 @@ func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotatio
 		})
 	}
 
-	// An open connection keeps the ipMode of its address at VIP. Meanwhile, new connections come from the edge host's own address.
+	// Turn DSR off. The ipMode must stay VIP while a DSR connection is still open.
+	// Until that connection closes, the pods see the edge host's own address as the source of new connections.
 	open := l.Client.Connect(addresses[0] + ":80")
 	apply("headgate.io/direct-return: 'false'")
 	l.Await(func() error {
@@ -93,6 +100,7 @@ func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotatio
 		t.Fatal(err)
 	}
 	awaitMode(corev1.LoadBalancerIPModeProxy)
+	// Without DSR, the pods see the Service's address as the source.
 	awaitPods(func(a netip.Addr) netip.Addr { return a }, pods...)
 	l.Await(func() error {
 		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})

@@ -11,11 +11,15 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// awaitOutput waits until a command of headgate prints all the words.
+// This file tests how an edge host falls back between its paths to a pod: a direct route, a VXLAN tunnel, a NodePort, or the default
+// route. AwaitPeers waits for the path to each node, as in "n1 route, n2 nodeport". Expect takes the name of the step and the number
+// of requests that may have failed in it.
+
+// awaitOutput waits until the output of a headgate command contains all the words.
 func awaitOutput(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
 	t.Helper()
 	l.Await(func() error {
-		text, _ := edge.Headgate(command) // fails when it has something to report
+		text, _ := edge.Headgate(command) // the command exits with an error when it reports a problem
 		for _, word := range words {
 			if !strings.Contains(text, word) {
 				return fmt.Errorf("headgate %s does not say %q:\n%s", command, word, text)
@@ -25,7 +29,8 @@ func awaitOutput(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, command string,
 	})
 }
 
-// rejectAndAllow has the nodes enforce a NetworkPolicy as k3s does, and follows headgate's advice. The way stays the same.
+// checkNetworkPolicyRejection makes the nodes reject the edge host's connections, as k3s does for a NetworkPolicy. headgate must name
+// that cause, and must not switch to another path. The function then allows the edge host, as headgate's message advises.
 func rejectAndAllow(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, way reach.Way) {
 	t.Helper()
 	for _, n := range l.Nodes {
@@ -46,6 +51,8 @@ func rejectAndAllow(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, way reach.Wa
 	edge.AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", way))
 }
 
+// If nodes drop packets for the pod network, the Service "web" falls back to NodePorts, node by node.
+// The Service "plain" has no NodePort, so the status must suggest one.
 func TestThePodNetworkIsBlocked(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
 	l.Expose("plain", "", port)
@@ -72,11 +79,11 @@ func TestThePodNetworkIsBlocked(t *testing.T) {
 	traffic.AwaitPods(edge.IPv4, l.Pods()...)
 	traffic.Expect("it is restored", 0)
 
-	traffic.Stop() // its connections would use up the ICMP errors that a node may send
+	traffic.Stop() // nodes rate-limit ICMP errors, and the load would leave none for the probes
 	rejectAndAllow(t, l, edge, reach.WayRoute)
 }
 
-// A pod with two addresses is one peer, reached by the family that works.
+// A dual-stack pod counts as one endpoint. The edge host reaches it over IPv4 or IPv6, whichever works.
 func TestOneFamilyIsDead(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	edge := l.Local.AddEdge(brisk)
@@ -111,10 +118,11 @@ func TestOneFamilyIsDead(t *testing.T) {
 	traffic.Expect("IPv4 is back and IPv6 is dead", 0)
 }
 
+// Here the path is configured instead of detected: NodePorts for the whole host, and the ClusterIP for one annotated Service.
 func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, IPTables: true})
 	l.Expose("local", "", "type: LoadBalancer, externalTrafficPolicy: Local, "+port)
-	l.AddNode(4) // has no pod, so it drops what comes for "local"
+	l.AddNode(4) // this node has no pod, so it drops traffic for the Service "local"
 	l.AwaitNodePorts()
 	edge := l.Local.AddEdge("reach: {mode: nodeport, probeInterval: 1s}")
 	edge.Shell("ip route add 10.96.0.0/16 via %s", l.Nodes[0].IPv4)
@@ -133,7 +141,7 @@ func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
 	local.Expect("policy Local", 0)
 	cluster.Expect("policy Cluster", 0)
 
-	// With policy Cluster the living nodes go on sending a third of the connections to the dead one.
+	// With externalTrafficPolicy Cluster, the remaining nodes keep sending a third of the connections to the dead node.
 	dead := l.Nodes[2]
 	dead.Cut()
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
@@ -145,6 +153,7 @@ func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
 	cluster.Expect("its pod is marked as not ready", cnilab.InFlight)
 }
 
+// An edge host behind a router joins Flannel's VXLAN overlay. It falls back to NodePorts whenever the tunnel does not work.
 func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 	const allTunnelled = "n1 vxlan, n2 vxlan, n3 vxlan"
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, VXLANPort: 4789}) // as on Talos
@@ -159,7 +168,7 @@ func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 	edge.AwaitPeers("web", allNodePorts)
 	awaitOutput(t, l, edge, "reach", "reach.vxlanPort", "4789 on Talos")
 	edge.Reload("  vxlanPort: 4789\n")
-	tunnelled("from the first answer on, with the wrong port and then the right one")
+	tunnelled("since the first response, with the wrong port and then the right one")
 
 	traffic.Stop()
 	rejectAndAllow(t, l, edge, reach.WayVXLAN)
@@ -172,7 +181,7 @@ func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 	edge.AwaitPeers("web", allNodePorts)
 	traffic.Expect("a firewall blocks the tunnel", 0)
 	l.Router.Accept()
-	tunnelled("it lets it pass again")
+	tunnelled("the firewall allows the tunnel again")
 
 	node := l.Nodes[2]
 	evict(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan")
@@ -182,18 +191,19 @@ func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 	node.AddPod()
 	tunnelled("a node returns with another MAC address")
 
-	node.Cut() // there is no neighbour state here: only probes notice
+	node.Cut() // the node is behind a router, so ARP cannot detect its death; only probes can
 	edge.AwaitPeers("web", "n1 vxlan, n2 vxlan")
 	traffic.Expect("a node dies", cnilab.InFlight)
 }
 
+// An edge host behind a router uses NodePorts, until the router learns the pod networks and the default route reaches the pods.
 func TestAnotherNetworkWithoutATunnel(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
 	edge := l.Remote.AddEdge(brisk)
 	traffic := l.StartTraffic(edge.Start().IPv4, "web")
 	edge.AwaitPeers("web", allNodePorts)
 	traffic.AwaitPods(anySource, l.Pods()...)
-	traffic.Expect("from the first answer on", 0)
+	traffic.Expect("since the first response", 0)
 
 	for _, route := range l.BlockRoutes() {
 		l.Router.Shell("ip route add %s", route)

@@ -19,10 +19,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// entrance is one of the ways in which an edge host passes a connection to a pod.
+// frontend is an address of an edge host. Its name says which component forwards the connections to the pods: nginx, the kernel, or
+// headgate's TCP proxy (the stream process).
 type entrance struct{ name, address string }
 
-// The steps share one lab, because most of the cost is its start.
+// TestStaleEndpoints covers two cases in which a pod no longer is at its address: its node has died, or the cluster has been rebuilt.
+// Both cases share one lab, because starting it takes most of the time.
 func TestEndpointsWhoseOwnerHasGone(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	const balancer = ", type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, allocateLoadBalancerNodePorts: false"
@@ -41,7 +43,8 @@ loadBalancer: {pools: [{name: lan, addresses: [10.50.0.150/31, "fd00:50::200/127
 	checkQuarantineAfterARebuild(t, l, edge, entrances, pods[:2])
 }
 
-// The third node dies. The second pod only becomes unready, and keeps its connections.
+// checkResetsForADeadNode kills the third node, and marks the second pod as not ready. The edge host must close idle connections to
+// the dead node, but keep the connections to the pod that is still running.
 func checkResetsForADeadNode(t *testing.T, l *cnilab.Lab, entrances []entrance) {
 	t.Helper()
 	alive, dead := l.Pods()[1], l.Pods()[2]
@@ -67,8 +70,11 @@ func checkResetsForADeadNode(t *testing.T, l *cnilab.Lab, entrances []entrance) 
 	alive.SetReady(corev1.ConditionTrue)
 }
 
-// The second pod goes silent and comes back, which is how a new pod with its address looks. One host keeps its daemon running, and the
-// other restarts it and so has only its stored state.
+// checkQuarantineAfterARebuild replaces the API server by one with another CA, as a rebuild of the cluster does. The second pod then
+// stops responding and comes back, so its address might now belong to an unrelated pod. The hosts must quarantine the address: it gets
+// no traffic until `headgate accept` runs or the cluster can be read again.
+//
+// One host keeps its daemon running. The other host restarts its daemon, and therefore has only its stored state.
 func checkQuarantineAfterARebuild(t *testing.T, l *cnilab.Lab, restarted *cnilab.Edge, entrances []entrance, pods []*cnilab.Pod) {
 	t.Helper()
 	running := l.Local.AddEdge(brisk + "status: {enabled: false}").Start()
@@ -142,12 +148,13 @@ func connectTo(t *testing.T, l *cnilab.Lab, e entrance, pod *cnilab.Pod) (conn n
 	return conn
 }
 
-// upgrade opens a WebSocket, and returns the line in which the pod names itself. That is "" if no pod responds.
+// openWebSocket opens a WebSocket, and returns the pod's greeting, which contains its name. The greeting is empty if no pod responds.
 func upgrade(t *testing.T, l *cnilab.Lab, e entrance) (net.Conn, string) {
 	t.Helper()
 	conn := l.Client.Connect(e.address)
 	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)))
-	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the read fails, too
+	// If the write fails, the read below fails too.
+	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	lines := bufio.NewScanner(conn)
 	for upgraded := lines.Scan() && strings.Contains(lines.Text(), " 101 "); upgraded && lines.Scan(); {
 		if strings.HasPrefix(lines.Text(), "{") {
