@@ -9,12 +9,16 @@ import (
 	"headgate/vip/election"
 )
 
-// outgoing is a request of this host.
+// This file implements the administrator's commands for virtual IPs (VIPs): undrain, stop, move and release. A command may be given on
+// any host of the group. The other hosts (members) learn of a move through a request in this host's published state.
+
+// pendingRequest is a move request that this host publishes until it expires.
 type outgoing struct {
 	request
 	till time.Time
 }
 
+// undrain makes this host a normal candidate for all VIPs again, including VIPs that the administrator has released.
 func (m *machine) undrain() {
 	m.draining = false
 	for _, u := range m.vipStates {
@@ -29,6 +33,7 @@ func (m *machine) stop(now time.Time) {
 	}
 }
 
+// findVIP looks up a VIP by its name or by one of its IP addresses.
 func (m *machine) findVIP(name string) (*vipState, error) {
 	for _, u := range m.vipStates {
 		if u.Name == name || slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP.String() == name }) {
@@ -42,7 +47,7 @@ func (m *machine) findVIP(name string) (*vipState, error) {
 	return nil, fmt.Errorf("no VIP is called %q: write one of %q", name, names)
 }
 
-// move asks the owner of the VIP, which may be this host, to give it to another one, and that one to take it.
+// move starts a handover of the VIP to the given host. This host may be the current owner, the destination, or neither.
 func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	u, err := m.findVIP(vip)
 	if err != nil {
@@ -61,12 +66,12 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	switch {
 	case u.state == Active && to == m.Host:
 		m.pin(u)
-	case u.state != Active && owner == nil && to == m.Host: // a free VIP is taken without a request
+	case u.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
 	default:
 		if u.state == Active {
 			u.want(to, now)
 		}
-		// The request is published in any case, so that a host that released the VIP learns that it is wanted there.
+		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
 		m.nonce = hash32(fmt.Sprint(m.boot, m.nonce))
 		m.requests = append(m.requests, outgoing{request{m.nonce, u.id, hostID(to)}, now.Add(requestLasts)})
 		m.requests = m.requests[max(0, len(m.requests)-maxRequests):]
@@ -74,7 +79,7 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	return nil
 }
 
-// canMoveTo says why the host cannot take the VIP.
+// checkMoveTarget returns an error that explains why the host cannot take the VIP, or nil if it can.
 func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error {
 	if to == m.Host {
 		switch {
@@ -103,10 +108,11 @@ func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error 
 	case !p.readyFor(e):
 		return fmt.Errorf("its proxy is not ready")
 	}
-	// A host that released the VIP becomes able again when it hears that it is wanted.
+	// peerEntry.Able is not checked. It is false if the host has released the VIP, but the move request will undo that.
 	return nil
 }
 
+// release makes this host give up the VIP and not take it again, until undrain or a move to this host.
 func (m *machine) release(vip string) error {
 	u, err := m.findVIP(vip)
 	if err != nil {
@@ -116,7 +122,7 @@ func (m *machine) release(vip string) error {
 	return nil
 }
 
-// requested carries out a move that was ordered on another host.
+// handleMoveRequest carries out a move that the administrator has ordered on the host peer.
 func (m *machine) requested(now time.Time, p *member, r request) {
 	for _, u := range m.vipStates {
 		if u.id != r.VIP {

@@ -9,14 +9,20 @@ import (
 	"headgate/vip/election"
 )
 
-// startProbe asks who answers for the VIP; probed gets the result.
+// This file keeps two machines from using the same virtual IP (VIP). Before this host takes a VIP, it sends a probe: an ARP or NDP query
+// that shows whether another machine responds for the address. While it owns a VIP (the state Active), it defends the VIP against
+// conflicting announcements.
+//
+// A member is another host of the group. A member becomes "quiet" when its heartbeats are overdue, and "silent" when they time out.
+
+// startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
 func (m *machine) startProbe(u *vipState) probing {
 	m.token++
 	m.probe(probe{token: m.token, vip: u.id, addresses: u.Addresses})
 	return probing{token: m.token}
 }
 
-// probed handles the result of a probe, unless that was abandoned meanwhile.
+// handleProbeResult passes a result to the code that started the probe. It ignores results whose token is no longer expected.
 func (m *machine) probed(now time.Time, r probeResult) {
 	for _, u := range m.vipStates {
 		switch {
@@ -36,7 +42,8 @@ func (m *machine) probed(now time.Time, r probeResult) {
 	}
 }
 
-// probeEarly probes a VIP once when its owner becomes quiet, if this host is the next in rank.
+// probeEarly probes a VIP once when its owner becomes quiet, if this host is next in rank. If the owner then becomes silent, the
+// failover need not wait for a probe.
 func (m *machine) probeEarly(u *vipState, owner *member, now time.Time) {
 	if !owner.quiet.After(u.early.began) || now.Sub(owner.quiet) >= earlyLasts {
 		return
@@ -48,15 +55,15 @@ func (m *machine) probeEarly(u *vipState, owner *member, now time.Time) {
 	u.early = early{owner: owner.host, began: now, token: m.startProbe(u).token}
 }
 
-// probedEarly uses the early probe after the owner fell silent: its result, or the probe itself if it is still running. It reports whether the
-// VIP is free.
+// useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early
+// probe is still running, it becomes the regular probe.
 func (m *machine) probedEarly(u *vipState, now time.Time) bool {
 	e := u.early
 	owner, _ := m.owning(u, func(p *member) bool { return !p.alive })
 	if owner == nil || owner.host != e.owner || e.began.Before(owner.quiet) || now.Sub(e.began) >= earlyLasts {
 		return false
 	}
-	u.early.owner = "" // it is used only once
+	u.early.owner = "" // an early probe is used only once
 	if e.token != 0 {
 		u.probe = probing{e.token}
 		u.early.token = 0
@@ -64,7 +71,7 @@ func (m *machine) probedEarly(u *vipState, now time.Time) bool {
 	return e.free && m.stillFree(u, now)
 }
 
-// probedFree takes a free VIP for which nobody answers.
+// handleTakeoverProbe takes an unowned VIP if no other machine has responded to the probe.
 func (m *machine) probedFree(u *vipState, now time.Time, r probeResult) {
 	if u.state != Backup {
 		return
@@ -84,7 +91,7 @@ func (m *machine) probedFree(u *vipState, now time.Time, r probeResult) {
 	}
 }
 
-// foreign gives a hardware address that answered and does not belong to this host; nil for none.
+// otherResponder returns the MAC address of another machine that has responded to the probe, or nil.
 func (m *machine) foreign(r probeResult) net.HardwareAddr {
 	for _, a := range r.answers {
 		if !m.own(a.hardware) {
@@ -103,18 +110,19 @@ func (m *machine) own(hardware net.HardwareAddr) bool {
 	return false
 }
 
-// stillFree checks again what may have changed during a probe.
+// mayStillTake repeats the checks for taking the VIP, because the situation may have changed during the probe.
 func (m *machine) stillFree(u *vipState, now time.Time) bool {
 	owner, _ := m.strongest(u)
 	_, turn := m.claimDelay(u, now)
-	// Of two hosts that probe at once, the better one goes on. Its message may just have arrived.
+	// If two hosts probe at once, the better-ranked host proceeds. The temporary token makes claimedByOther treat this host as still
+	// probing, so that it compares the ranks.
 	u.probe.token = m.token
 	first := !m.claimedByOther(u, now)
 	u.probe.token = 0
 	return owner == nil && turn && first && m.healthFor(u).Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 }
 
-// refuse leaves a VIP to whoever answers for it, and asks again later.
+// postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
 func (m *machine) refuse(u *vipState, now time.Time, occupant net.HardwareAddr) {
 	p := m.memberWith(occupant)
 	longest := maxProbePause
@@ -144,8 +152,8 @@ func (m *machine) memberWith(hardware net.HardwareAddr) *member {
 	return nil
 }
 
-// conflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives up, because a forged announcement must not
-// move the VIP. If the sender may be a silent member, a probe follows.
+// handleConflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives the VIP up, because a forged
+// announcement must not move the VIP. If the sender may be a silent member, it schedules a probe for handleRivalProbe.
 func (m *machine) conflict(now time.Time, c Conflict) {
 	for _, u := range m.vipStates {
 		if u.state != Active || !u.has(c.IP) || m.own(c.HardwareAddr) {
@@ -153,11 +161,11 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		}
 		p := m.memberWith(c.HardwareAddr)
 		if p != nil && p.alive && (p.host == u.offer.to || m.outranks(u, p)) {
-			continue // a successor's announcement may arrive before its message
+			continue // a normal handover: the new owner's announcement may arrive before its heartbeat
 		}
 		u.conflicts++
 		u.rival = bytes.Clone(c.HardwareAddr)
-		// The kernel of a crashed speaker is expected to answer for a while.
+		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires.
 		if p == nil || !p.proven || !now.Before(u.contested) {
 			m.logConflict(u, now, p)
 		}
@@ -165,14 +173,14 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		if p == nil && m.healthFor(u).Ready || p != nil && p.alive {
 			continue
 		}
-		u.contest(now, conflictAnnounceFor) // both repeat their announcements until one gives way, in case frames are lost
+		u.contest(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
 		if u.checkAt.IsZero() && u.check.token == 0 {
 			u.checkAt = later(now, u.announced.Add(checkGap))
 		}
 	}
 }
 
-// outranks reports whether the member claims the VIP with a higher term.
+// hasNewerClaim reports whether the member owns the VIP with a higher term. The term rises with each change of owner.
 func (m *machine) outranks(u *vipState, p *member) bool {
 	e := p.state.find(u.id)
 	return e != nil && e.Claim == claimActive && e.Term > u.term
@@ -191,15 +199,15 @@ func (m *machine) logConflict(u *vipState, now time.Time, p *member) {
 		"hardware", text(u.rival), "peer", host, "conflicts", u.conflicts)
 }
 
-// checked handles another machine that answers for our VIP. Of two members that cannot hear each other, the better rank keeps it. The other
-// one probes until the answers stop.
+// handleRivalProbe handles the probe that checks whether another machine responds for a VIP that this host owns. If two members get no
+// heartbeats from each other, the better-ranked member keeps the VIP. The other gives it up, and probes until the responses stop.
 func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 	hardware := m.foreign(r)
 	if u.state != Active || hardware == nil {
 		return
 	}
 	p := m.memberWith(hardware)
-	expected := p != nil && p.proven && now.Before(u.contested) // the kernel of the owner that crashed
+	expected := p != nil && p.proven && now.Before(u.contested) // the kernel of the crashed previous owner still responds
 	if expected || p != nil && p.alive {
 		return
 	}
@@ -219,8 +227,9 @@ func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 	u.nextProbe = now.Add(probePause)
 }
 
-// keeps reports whether this host keeps a VIP for which another machine answers; p is nil if that is not a member. A host that can serve the
-// VIP wins, then the better rank. Only a host that cannot serve gives way to an unknown machine, which may be a member that it never heard.
+// winsConflict reports whether this host keeps a VIP for which another machine responds. Against a member that is configured for the
+// VIP, this host must be able to serve it and have the better rank. Against an unknown machine (peer is nil), it gives way only if it
+// cannot serve, because that machine may be a member whose heartbeats have never arrived.
 func (m *machine) keeps(u *vipState, p *member) bool {
 	if p == nil {
 		return m.healthFor(u).Ready

@@ -7,10 +7,19 @@ import (
 	"headgate/vip/election"
 )
 
-// decide decides this host's state for a VIP. reconcile then applies it to the kernel.
+// This file decides when this host takes a virtual IP (VIP) and when it gives the VIP up. It uses these terms:
+//
+//   - A member is another host of the group. It is silent if its heartbeats have timed out.
+//   - A VIP is Active on its owner, and Backup on the other hosts.
+//   - The term is a counter that rises with each change of owner, so the owner with the higher term is the newer owner.
+//   - The rank is a host's position in the election for the VIP.
+//   - An offer starts a planned handover. The owner names a successor, and keeps the VIP until the successor has taken it.
+//   - A probe is an ARP or NDP query that shows whether another machine still responds for the VIP.
+
+// decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
 func (m *machine) decide(u *vipState, now time.Time) {
 	switch {
-	case u.state == Init: // until the start-up wait ends
+	case u.state == Init: // nothing is decided until the start-up wait ends
 	case u.Mode == ByAll:
 		m.decideShared(u, now)
 	case u.state == Active:
@@ -54,12 +63,13 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 	m.updateOffer(u, now)
 }
 
-// yields settles a conflict between two owners. It returns the reason for which this host gives up the VIP, or "" if it keeps it.
+// reasonToYield resolves a conflict between two owners. It returns why this host gives up the VIP, or "" if it keeps the VIP.
 //
-// The owner with the lower term gives up at once. If the rival has the weaker claim but keeps the VIP, it cannot hear this host. The
-// rank then decides. If the rival still stays, it may not know of this host at all, and only this host can end the conflict.
+// The owner with the lower term gives up at once; with equal terms, the rank decides. If the rival should give up but does not, it is
+// not receiving this host's heartbeats. After conflictTimeout, the rank decides regardless of the term. If the rival still stays, it
+// may not know of this host at all, so this host gives up after unheardTimeout.
 func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Time) Reason {
-	better := better(u, rival, claimed, m.Host, u.priority())
+	rivalRanksFirst := better(u, rival, claimed, m.Host, u.priority())
 	switch {
 	case claimed.Term > u.term && u.offer.to == rival.host && !u.unready.IsZero():
 		return ProxyNotReady
@@ -67,20 +77,20 @@ func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Ti
 		return HandedOver
 	case claimed.Term > u.term:
 		return HigherTerm
-	case claimed.Term == u.term && better:
+	case claimed.Term == u.term && rivalRanksFirst:
 		return LowerRank
 	}
 	if m.healthFor(u).Ready && !rival.readyFor(claimed) {
 		u.contest(now, contestedEvery)
-		return "" // it will give the VIP up once it sees that we answer
+		return "" // the rival cannot serve, so it will give up once it sees this host respond for the VIP
 	}
 	if u.conflictSince.IsZero() || u.conflictHost != rival.host {
 		u.conflictSince = now
 		u.conflictHost = rival.host
-		u.scheduleAnnounces(now, 0) // a neighbour may have heard the other owner last
+		u.scheduleAnnounces(now, 0) // a neighbour's cache may point to the rival
 	}
 	switch stays := now.Sub(u.conflictSince); {
-	case better && stays > conflictTimeout:
+	case rivalRanksFirst && stays > conflictTimeout:
 		return LowerRank
 	case stays > unheardTimeout:
 		return DeafRival
@@ -89,15 +99,17 @@ func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Ti
 	return ""
 }
 
-// evacuation tracks the handover of a VIP whose proxy cannot serve.
+// evacuation tracks the handover of a VIP while this host's proxy cannot serve.
 type evacuation struct {
-	from  time.Time // since when another host could serve it; zero if none can
-	alone bool      // at first no host could
+	from  time.Time // when a successor became available; zero if there is none
+	alone bool      // at first, no other host could serve the VIP either
 }
 
-// evacuate hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
-// never without an owner. While no host can, the VIP stays. Without an owner clients would time out instead of being refused, and a proxy that
-// was wrongly judged hung, as all proxies of a busy machine may be, would stop serving.
+// evacuate hands over a VIP because this host's proxy cannot serve. It first offers the VIP for a short time, so that the address is
+// never without an owner.
+//
+// If no other host can serve either, the VIP stays, for two reasons. Without an owner, clients would time out instead of being
+// refused. And a proxy that only seems to hang, for example on a busy machine, would stop getting traffic.
 func (m *machine) evacuate(u *vipState, now time.Time) {
 	if u.unready.IsZero() {
 		u.unready = now
@@ -114,18 +126,19 @@ func (m *machine) evacuate(u *vipState, now time.Time) {
 	}
 	passed := now.Sub(u.evacuation.from)
 	if u.evacuation.alone && m.health.Why == Silent {
-		passed -= commonStallGrace // whatever stalled all proxies may be about to end for ours, too
+		passed -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
 	}
 	switch {
 	case passed < 0:
-	case u.offer.to != to: // make an offer first, however late it is
+	case u.offer.to != to: // always make an offer before giving up
 		u.offer = offer{to: to, at: now}
 	case now.Sub(u.offer.at) >= evacuationTimeout && !m.missesBeats(to, now):
 		m.giveUp(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
-// keepUnserved keeps a VIP that no host can serve, unless it must be given up.
+// keepUnserved keeps a VIP that no host is known to be able to serve. It gives the VIP up only if the administrator has released it,
+// if this host must not serve, or if the proxy is dead and a silent member might be able to serve.
 func (m *machine) keepUnserved(u *vipState, now time.Time) {
 	u.offer = offer{}
 	u.evacuation = evacuation{alone: true}
@@ -137,7 +150,7 @@ func (m *machine) keepUnserved(u *vipState, now time.Time) {
 	}
 }
 
-// unheard reports whether a member is silent but not proven dead.
+// hasSilentMember reports whether a member sends no heartbeats, but is not known to have crashed.
 func (m *machine) unheard() bool {
 	for _, p := range m.members {
 		if !p.alive && !p.proven {
@@ -147,7 +160,7 @@ func (m *machine) unheard() bool {
 	return false
 }
 
-// missesBeats reports whether a live host has missed heartbeats, and may soon be judged silent.
+// isHeartbeatOverdue reports whether a host has just missed heartbeats, and may soon be declared silent.
 func (m *machine) missesBeats(host election.Host, now time.Time) bool {
 	p := m.members[host]
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
@@ -158,7 +171,7 @@ func (m *machine) updateOffer(u *vipState, now time.Time) {
 	candidates := m.candidates(u, now)
 	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
 	to := m.preferredOwner(u, policy, candidates, now)
-	if !m.stopping.IsZero() || u.released { // even to a host that is draining
+	if !m.stopping.IsZero() || u.released { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")
 	}
@@ -166,7 +179,8 @@ func (m *machine) updateOffer(u *vipState, now time.Time) {
 		switch {
 		case ready(candidates, u.wanted):
 			to = u.wanted
-		case now.Sub(u.wantedAt) > requestLasts: // a host that had released the VIP needs a moment to become able
+		// not sooner, because a host that had released the VIP needs a moment to become a candidate again
+		case now.Sub(u.wantedAt) > requestLasts:
 			u.wanted = ""
 		}
 	}
@@ -197,7 +211,8 @@ func ready(candidates []election.Candidate, host election.Host) bool {
 
 // giveUp ends this host's ownership of a VIP.
 func (m *machine) giveUp(u *vipState, now time.Time, c change) {
-	// Nobody else has the VIP, so its next owner needs no probe. A host that was stalled, or whose link was down, cannot know that.
+	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. A host that was stalled or
+	// whose link was down cannot know that it is free.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		u.freed = freed{u.term, now, m.Host}
 	}
@@ -243,7 +258,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 	}
 	free := m.vacancy(u, now)
 	switch {
-	case !free.probe, u.Mode.BGP(): // two owners do no harm there, and nobody could answer a probe
+	case !free.probe, u.Mode.BGP(): // a BGP VIP cannot be probed, and two owners do no harm to it
 		if !m.adopting(u, now) {
 			m.take(u, now, free.change)
 		}
@@ -256,7 +271,8 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 	}
 }
 
-// ownerIgnoresUs reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
+// isOfferOverdue reports whether the owner cannot serve the VIP, but has not offered it in time. The owner is then probably not
+// receiving this host's heartbeats, so this host takes the VIP without an offer.
 func (m *machine) ownerIgnoresUs(u *vipState, owner *member, now time.Time) bool {
 	wait, isCandidate := m.claimDelay(u, now)
 	if owner.readyFor(owner.state.find(u.id)) || !isCandidate {
@@ -277,11 +293,11 @@ func (m *machine) claimDelay(u *vipState, now time.Time) (time.Duration, bool) {
 	return time.Duration(at) * claimStep, at >= 0
 }
 
-// vacancy is why a VIP has no owner, and whether a probe must confirm it.
+// vacancy describes why a VIP has no owner, and how to take it safely.
 type vacancy struct {
 	change
 	probe   bool
-	contest time.Duration // how long the old owner's kernel may still answer
+	contest time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
 }
 
 func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
@@ -296,13 +312,15 @@ func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
 	case claimed.Term < top: // a later owner may still have it
 		return vacancy{change: change{to: Active, reason: Vacant}, probe: true, contest: m.Timing.Lasting}
 	}
-	// An owner that is cut off switches to the long lifetime, without our hearing of it.
+	// Assume the long address lifetime unless the owner crashed with the short one. An owner that is cut off from the group switches to
+	// the long lifetime, and cannot report that.
 	lasts := m.Timing.Lasting
 	if owner.proven && !owner.state.Lasting {
 		lasts = m.Timing.Lifetime
 	}
 	f := vacancy{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
-	// After a speaker has crashed, its kernel answers until the address expires. Any later answer is from another machine.
+	// After the owner's process has crashed, its kernel responds until the address expires, so a probe would only delay the failover.
+	// After that time, a response would come from another machine, so a probe is needed.
 	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
 		f.reason = OwnerCrashed
 		f.probe = false
@@ -310,8 +328,8 @@ func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
 	return f
 }
 
-// claimedByOther reports that another host is about to take the VIP and goes first: it is adopting the VIP, or probing while we are not, or
-// probing with the better rank.
+// claimedByOther reports whether a member is about to take the VIP and has precedence. That is the case if the member is adopting the
+// VIP, if only the member is probing, or if both hosts are probing and the member has the better rank.
 func (m *machine) claimedByOther(u *vipState, now time.Time) bool {
 	if m.adopting(u, now) {
 		return true
@@ -328,6 +346,7 @@ func (m *machine) claimedByOther(u *vipState, now time.Time) bool {
 	return false
 }
 
+// isMemberAdopting reports whether a member has just restarted with the VIP still in its kernel, and may keep it.
 func (m *machine) adopting(u *vipState, now time.Time) bool {
 	for _, p := range m.members {
 		e := p.state.find(u.id)
@@ -338,7 +357,7 @@ func (m *machine) adopting(u *vipState, now time.Time) bool {
 	return false
 }
 
-// take makes this host the owner, with a term above all that were heard.
+// takeOwnership makes this host the owner, with a higher term than any that it has seen.
 func (m *machine) take(u *vipState, now time.Time, c change) {
 	free := vacancy{}
 	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
@@ -351,7 +370,7 @@ func (m *machine) take(u *vipState, now time.Time, c change) {
 	u.announced = now
 	u.scheduleAnnounces(now, free.contest)
 	if (c.reason == OwnerCrashed || c.reason == Adopted) && !u.Mode.BGP() {
-		u.checkAt = now // taken without a probe: check that no silent host answers for it
+		u.checkAt = now // the VIP was taken without a probe, so check now that no silent host responds for it
 	}
 	m.change(u, now, c)
 }

@@ -2,24 +2,26 @@ package speaker
 
 import "time"
 
+// This file handles virtual IPs (VIPs) in the mode ByAll. Such a VIP has no single owner. All healthy hosts announce it by BGP, and
+// routers spread the connections over them (ECMP). The state Active means that this host announces the VIP.
 const (
-	// joinDelay is how long a host says that it joins before it announces. Routers then send it packets of the others' connections, for which all
-	// hosts must be prepared.
+	// joinDelay is the notice that a host gives the other hosts before it announces a VIP. Routers then redistribute existing
+	// connections, so all hosts must be ready to forward packets to each other.
 	joinDelay = 300 * time.Millisecond
-	// leaveDelay is how long better hosts must serve a VIP before this one withdraws it. Of two hosts that are drained at the same moment, each
-	// hears of the other in time.
+	// leaveDelay is how long better hosts must serve a VIP before this host withdraws it. If two hosts are drained at the same moment,
+	// the delay lets each learn of the other, so that they do not both withdraw.
 	leaveDelay = 100 * time.Millisecond
 )
 
-// standing orders the hosts of a VIP of the mode ByAll. A host announces it unless one of a higher standing does. The order is strict and does not
-// depend on who announces, so two hosts never keep yielding to each other.
+// serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. The tier
+// does not depend on who announces, so two hosts never keep yielding to each other.
 type standing int
 
 const (
 	unfit standing = iota // below every host whose proxy is ready
 	stopping
 	drained
-	inService // among these hosts the grade decides: see givesWay
+	inService // among these hosts, their health decides; see yieldsToHealthier
 )
 
 func standingOf(host *message) standing {
@@ -36,7 +38,7 @@ func (m *machine) standing() standing {
 	return standingOf(&message{Leaving: !m.stopping.IsZero(), Draining: m.draining})
 }
 
-// servedAbove reports whether a ready host of a higher standing announces the VIP.
+// isAnnouncedAbove reports whether another ready host in a higher tier announces the VIP. With tierNotReady, any ready host counts.
 func (m *machine) servedAbove(u *vipState, s standing) bool {
 	for _, p := range m.members {
 		e := p.state.find(u.id)
@@ -47,7 +49,8 @@ func (m *machine) servedAbove(u *vipState, s standing) bool {
 	return false
 }
 
-// decideShared decides whether this host is one of those that announce a VIP of the mode ByAll.
+// decideECMP starts or stops announcing the VIP. A withdrawal in favour of better hosts (HandedOver) waits for leaveDelay, and any
+// other withdrawal is immediate.
 func (m *machine) decideShared(u *vipState, now time.Time) {
 	if u.state == Active {
 		m.noteVerdict(u, m.sharedView(u).best, now)
@@ -69,7 +72,7 @@ func (m *machine) decideShared(u *vipState, now time.Time) {
 	}
 }
 
-// withdrawal says why this host should not announce the VIP, or that it should.
+// checkWithdrawal reports whether this host should announce the VIP. If not, it also returns the state change with the reason.
 func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) {
 	c.to = Backup
 	switch why := m.obstacle(u, now); {
@@ -93,7 +96,8 @@ func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) 
 	return c, false
 }
 
-// servesUnready reports whether extentOf leaves something to announce although the proxy is not ready.
+// servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
+// addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesUnready(u *vipState) bool {
 	return m.health.Why != Forbidden && u.bgp.path.KernelOnly || m.health.Why == Silent && !m.servedAbove(u, unfit)
 }
@@ -113,7 +117,7 @@ func (m *machine) join(u *vipState, now time.Time) {
 	m.change(u, now, change{to: Active, reason: Joined})
 }
 
-// wantsShared is wants for the mode ByAll.
+// describeECMPIntent says what this host is doing about the VIP, for the status output.
 func (m *machine) wantsShared(u *vipState, now time.Time) string {
 	c, _ := m.withdrawal(u, now)
 	switch {

@@ -10,14 +10,16 @@ import (
 	"headgate/vip/served"
 )
 
+// Each host has a health grade. From best to worst, the grades are current, impaired, stale and down, and their levels are 0 to 3. A
+// host hands its virtual IPs (VIPs) to a healthier host of the group (a member). These delays keep VIPs from flapping.
 const (
-	// giveWayAfter is how long another host must be healthier, without a break, before this host gives it a VIP. When the API server
-	// vanishes, the hosts notice that up to 3.5 s apart, and nothing must move in between.
+	// giveWayAfter is how long another host must be continuously healthier before this host hands a VIP to it. When the Kubernetes API
+	// server fails, the hosts notice that up to 3.5 s apart, and no VIP must move during that gap.
 	giveWayAfter = 5 * time.Second
 	// giveWayWhenDown replaces giveWayAfter for a host that is down, because most of its requests fail meanwhile.
 	giveWayWhenDown = 2 * time.Second
-	// firstRecovery is how long a host must be current after a fault before it takes VIPs back. The time doubles with each further fault,
-	// up to maxRecovery, and starts over after forgetFaultsAfter without one.
+	// initialRecoveryDelay is how long a host must be healthy after a fault before it takes VIPs back. The delay doubles with each
+	// further fault, up to maxRecoveryDelay. It is reset after forgetFaultsAfter without a fault.
 	firstRecovery     = 10 * time.Second
 	maxRecovery       = 160 * time.Second
 	forgetFaultsAfter = 10 * time.Minute
@@ -28,11 +30,11 @@ type Fitness struct {
 	Assessment grade.Assessment
 	// Preparing is set while, for example, the proxy opens a port. The host keeps its VIPs, but takes none from an equally healthy host.
 	Preparing bool
-	// Serves describes the state in the proxy.
+	// Serves summarizes the configuration that the proxy has loaded, so that hosts can compare whose is newer.
 	Serves served.Summary
 }
 
-// SetFitness replaces Config.Grade.
+// SetFitness updates the health of this host, which was initially Config.Grade.
 func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 	return s.order(ctx, func(now time.Time) error {
 		s.machine.setGrade(now, f.Assessment)
@@ -42,7 +44,7 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 	})
 }
 
-// SetImpeded replaces Config.Impeded.
+// SetImpeded replaces Config.Impeded, the names of the VIPs that this host cannot fully serve.
 func (s *Speaker) SetImpeded(ctx context.Context, vips []string) error {
 	return s.order(ctx, func(time.Time) error { s.machine.setImpeded(vips); return nil })
 }
@@ -54,12 +56,12 @@ func (m *machine) setImpeded(vips []string) {
 	}
 }
 
-// recovery damps a host whose fault comes and goes.
+// recovery is the backoff that keeps a host with an intermittent fault from taking VIPs back too soon.
 type recovery struct {
-	faultSince time.Time // zero while the host has no fault
-	gaveWay    bool      // the present fault has lasted long enough to move VIPs
-	wait       time.Duration
-	until      time.Time
+	faultSince time.Time     // zero while the host has no fault
+	gaveWay    bool          // the present fault has lasted long enough to move VIPs
+	wait       time.Duration // the latest recovery delay
+	until      time.Time     // the end of that delay
 }
 
 func (m *machine) setGrade(now time.Time, a grade.Assessment) {
@@ -84,7 +86,7 @@ func (m *machine) setGrade(now time.Time, a grade.Assessment) {
 	}
 }
 
-// end notes that the host is current again.
+// endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
 func (r *recovery) end(now time.Time) {
 	if r.gaveWay {
 		if r.faultSince.Sub(r.until) > forgetFaultsAfter {
@@ -102,10 +104,10 @@ func (m *machine) holdsBack(now time.Time) bool {
 	return m.preparing || now.Before(m.recovery.until)
 }
 
-// booting reports that this host has not had a complete state since its start.
+// isBooting reports whether this host has not yet loaded a complete configuration since it started.
 func (m *machine) booting() bool { return m.grade.Has(grade.Starting) || m.grade.Has(grade.NoDaemon) }
 
-// alone reports that no member has been heard since the start.
+// isAlone reports whether this host has no state from any member.
 func (m *machine) alone() bool {
 	for _, p := range m.members {
 		if p.state != nil {
@@ -123,7 +125,7 @@ func patience(level int) time.Duration {
 	return giveWayAfter
 }
 
-// assessment is the grade that this host shows.
+// assessment returns this host's grade for the status output. Unlike m.grade, it includes the state of the proxy.
 func (m *machine) assessment() grade.Assessment {
 	if !m.health.Ready {
 		return m.grade.With(grade.Proxy, m.health.Reason)
@@ -131,7 +133,7 @@ func (m *machine) assessment() grade.Assessment {
 	return m.grade
 }
 
-// assessment is the grade that is shown for a member. It equals what the member shows itself, without the details.
+// assessment returns a member's grade for the status output. It matches the member's own status, but lacks the details.
 func (p *member) assessment() grade.Assessment {
 	switch {
 	case !p.alive:
@@ -144,7 +146,8 @@ func (p *member) assessment() grade.Assessment {
 	return p.grade
 }
 
-// whyLowered is empty for a host that is current. A VIP process may run without a daemon, so that counts only beside a healthier host.
+// degradedReason explains why this host's grade is not current, or returns "". This process may deliberately run without the headgate
+// daemon, so a missing daemon is reported only if a live member has the grade current.
 func (m *machine) whyLowered() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
@@ -157,7 +160,8 @@ func (m *machine) whyLowered() string {
 	return ""
 }
 
-// level is this host's health for one VIP; 0 is the best.
+// level returns this host's health level for one VIP. An independent VIP needs neither the proxy nor the cluster, so the grade does
+// not affect it.
 func (m *machine) level(u *vipState) int {
 	if u.impeded {
 		return grade.Down.Level()
@@ -168,10 +172,11 @@ func (m *machine) level(u *vipState) int {
 	return m.grade.Grade.Level()
 }
 
-// levelOf is a member's health for the VIP of an entry.
+// levelOf returns a member's health level for the VIP that the entry e describes.
 //
-// An older release reports only that it is down, by the lowest priority. It cannot tell us that it is stale or impaired, so we assume that
-// it shares such a fault with us. Otherwise an outage of the API server would move all VIPs to the older hosts.
+// An older release sends no grade (Graded is false), and can only signal that it is down, by publishing the lowest priority. If this
+// host is stale or impaired, such a member is assumed to have the same fault. Otherwise an outage of the API server would move all
+// VIPs to the hosts with the older release.
 func (m *machine) levelOf(p *member, e *entry) int {
 	switch {
 	case e.Priority == election.MinPriority && (!p.state.Graded || p.state.Impeded):
@@ -204,7 +209,8 @@ func (m *machine) lowersPriority(u *vipState, now time.Time) bool {
 	return false
 }
 
-// declines reports that an owner of an older release has offered the VIP only because it has not yet heard of our lowered priority.
+// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the
+// offer only because it has not yet received this host's lowered priority.
 func declines(u *vipState, owner *member, offer *entry) bool {
 	mustLeave := !owner.state.Ready || owner.state.Draining || owner.state.Leaving || !offer.Able
 	return u.lowered && !owner.state.Graded && !offer.Manual && !mustLeave

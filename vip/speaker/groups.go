@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// group is the state of a VIP whose addresses come and go. Tenants choose them, so each address joins only after a probe. One that another
-// machine has must not keep the others from moving.
+// addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
+// together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
+// uses it. That way, one occupied address cannot block the failover of the others.
 type group struct {
 	wanted []Address
-	// pending are the addresses that have not joined, each with the machine that last answered for it.
+	// pending holds the addresses that are not admitted yet, each with the MAC address that last responded for it, or nil.
 	pending  map[Address]net.HardwareAddr
-	occupied []Occupied // never changed
-	probe    probing
-	probeAt  time.Time
-	pause    time.Duration
+	occupied []Occupied    // the pending addresses that another machine uses; shared with Status, so it must not be modified in place
+	probe    probing       // the probe in progress
+	probeAt  time.Time     // the earliest time for the next probe
+	pause    time.Duration // the current backoff between probes
 }
 
 // SetGroups replaces Config.Groups. When it returns, the removed addresses are out of the kernel.
@@ -34,7 +35,8 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	})
 }
 
-// withRouted adds the groups that have the name of a VIP to that VIP, and returns the other groups.
+// mergeIntoVIPs handles groups that have the name of a configured VIP: it appends their addresses to that VIP. It returns all
+// configured VIPs, and the remaining groups.
 func withRouted(vips, groups []VIP) (extended, others []VIP) {
 	extended = slices.Clone(vips)
 	for _, g := range groups {
@@ -47,7 +49,7 @@ func withRouted(vips, groups []VIP) (extended, others []VIP) {
 	return extended, others
 }
 
-// setGroups probes those new addresses for which unproven is true.
+// setGroups adds, updates and removes address groups. A new address for which needsProbe is true stays pending until it is probed.
 func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) bool) {
 	vips, groups := withRouted(m.VIPs, groups)
 	for _, v := range vips {
@@ -87,7 +89,7 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// groupVIP finds the VIP of a group, or adds an empty one.
+// findOrAddVIP returns the state of the VIP with the name of spec. If there is none, it adds an address group without addresses.
 func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 	if at := slices.IndexFunc(m.vipStates, func(u *vipState) bool { return u.Name == v.Name }); at >= 0 {
 		return m.vipStates[at]
@@ -111,7 +113,7 @@ func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 	return u
 }
 
-// regroup gives the VIP the addresses that are not pending.
+// updateGroupAddresses sets the VIP's addresses to the wanted addresses that are not pending, and updates the derived fields.
 func (m *machine) regroup(u *vipState) {
 	g := u.group
 	u.Addresses = nil
@@ -131,6 +133,7 @@ func (m *machine) regroup(u *vipState) {
 	m.linksStale = true
 }
 
+// probePending starts a probe for the pending addresses, if one is due.
 func (m *machine) probePending(u *vipState, now time.Time) {
 	g := u.group
 	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
@@ -142,7 +145,7 @@ func (m *machine) probePending(u *vipState, now time.Time) {
 	m.probe(probe{token: m.token, vip: u.id, addresses: pending})
 }
 
-// probedPending admits the addresses for which nobody answers, or only one of our hosts.
+// handlePendingProbe admits each probed address unless the probe has failed or an unknown machine has responded.
 func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
 	g := u.group
 	before := len(u.Addresses)
@@ -159,7 +162,8 @@ func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
 	}
 }
 
-// withhold removes the addresses for which an unknown machine answers from a group, and returns the other answers.
+// excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which
+// came from this host or from its failover partners.
 func (m *machine) withhold(u *vipState, r probeResult) []answer {
 	var others []answer
 	for _, a := range r.answers {

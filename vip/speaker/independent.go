@@ -1,9 +1,10 @@
 package speaker
 
-// This file has the rules for VIPs that need neither the proxy nor the cluster: see VIP.Independent.
+// This file has the rules for independent virtual IPs (VIPs). The kernel serves such a VIP without the HTTP proxy and without data
+// from the cluster, for example a VIP for the Kubernetes API servers. So a host may own it even while its proxy is not ready.
 
-// healthFor is the health of the proxy, as far as it matters to a VIP. A host that is forbidden to serve, for example because another
-// host has the same name, serves no independent VIP either.
+// healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
+// for example because another host has the same name.
 func (m *machine) healthFor(u *vipState) Health {
 	if u.Independent && m.health.Why != Forbidden {
 		return Health{Ready: true}
@@ -11,12 +12,14 @@ func (m *machine) healthFor(u *vipState) Health {
 	return m.health
 }
 
-// able is what this host publishes as entry.Able. Other hosts ignore message.Ready for an independent VIP, so its entry must say it all.
+// canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "". For an
+// independent VIP, the flag also includes healthFor, because other hosts ignore this host's overall Ready flag for it.
 func (m *machine) able(u *vipState, obstacle string) bool {
 	return obstacle == "" && (!u.Independent || m.healthFor(u).Ready)
 }
 
-// markIndependent completes a member's decoded message from this host's own configuration.
+// markIndependent marks the entries of independent VIPs in a message from another host. The wire format has no such flag, so it is
+// taken from this host's configuration.
 func (m *machine) markIndependent(state *message) {
 	for _, u := range m.vipStates {
 		if !u.Independent {
@@ -28,5 +31,5 @@ func (m *machine) markIndependent(state *message) {
 	}
 }
 
-// readyFor is the counterpart of healthFor for a member. e is the member's entry for the VIP.
+// readyFor is the counterpart of healthFor for another host. e is the entry that this other host has published for the VIP.
 func (p *member) readyFor(e *entry) bool { return p.state.Ready || e.independent && e.Able }

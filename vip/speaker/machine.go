@@ -11,52 +11,53 @@ import (
 	"headgate/vip/served"
 )
 
-// machine is the speaker's state machine. Events update what it knows, and step decides and acts. It reads no clock: every method is given the
-// time, which never goes back.
+// machine is the state machine that decides which virtual IPs (VIPs) this host owns. Event handlers record changes, such as messages
+// from the other hosts of the group (the members), and step then decides and acts. The machine reads no clock. Its methods get the
+// current time as an argument, which must never go backwards.
 type machine struct {
 	Config
-	boot      uint64
+	boot      uint64 // the random ID of this process
 	vipStates []*vipState
 	members   map[election.Host]*member
-	links     map[string]Link
-	probe     func(probe) // starts a probe, whose result is passed to probed
-	token     uint64      // of the last probe
+	links     map[string]Link // the network interfaces of the VIPs, by name
+	probe     func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
+	token     uint64          // the ID of the last probe
 
 	started   time.Time
-	settleAt  time.Time // the end of the start-up wait
-	settled   bool
-	known     bool // the proxy's health was reported
-	health    Health
+	settleAt  time.Time // when the start-up wait for the members' messages ends
+	settled   bool      // the start-up wait is over
+	known     bool      // the proxy's health has been reported at least once
+	health    Health    // the health of the proxy
 	draining  bool
-	grade     grade.Assessment // without the state of the proxy, which is in health
-	serves    served.Summary
+	grade     grade.Assessment // the health of the host, apart from the proxy
+	serves    served.Summary   // summarizes the configuration that the proxy has loaded
 	recovery  recovery
-	preparing bool      // see Fitness
-	stopping  time.Time // zero unless it is stopping
+	preparing bool      // the proxy is still getting ready, for example by opening a port
+	stopping  time.Time // when the shutdown began; zero before that
 	stopped   bool
-	requests  []outgoing
-	nonce     uint32
-	sequence  uint64
-	published []byte // without the sequence
+	requests  []outgoing // the administrator's move requests that are being published
+	nonce     uint32     // the ID of the last move request
+	sequence  uint64     // the number of the last published message
+	published []byte     // the last published message without its number, to detect changes
 	recent    []Transition
 
-	fresh     bool          // nothing was applied yet, so the kernel has the previous run's addresses
-	lifetime  time.Duration // of the last successful Apply
+	fresh     bool          // the kernel may still have the addresses of the previous process
+	lifetime  time.Duration // the address lifetime in the last successful Kernel.Apply
 	appliedAt time.Time
-	tried     []Address // the addresses of the last Apply; nil before the first
+	tried     []Address // the addresses in the last Kernel.Apply; nil before the first call
 	failed    bool
-	wanted    []Address // the cache of desired; nil if it is outdated
+	wanted    []Address // the result of desiredAddresses; nil if it is outdated
 	dirty     bool      // another program may have changed the addresses
 	retryAt   time.Time
-	// triedLifetime belongs to tried.
+	// triedLifetime is the address lifetime in the last Kernel.Apply, whether or not it succeeded.
 	triedLifetime time.Duration
 	linksStale    bool // the links must be read again
 	stepped       time.Time
-	graceUntil    time.Time // nothing is claimed before this, because events may still be queued
-	stalls        uint64
+	graceUntil    time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
+	stalls        uint64    // how often this process was stalled
 
-	advertised  []netip.Addr // as last passed to Routers; nil before the first time
-	readvertise bool         // it may be outdated
+	advertised  []netip.Addr // the addresses last announced by BGP; nil before the first announcement
+	readvertise bool         // advertised may be outdated
 }
 
 func newMachine(c Config, boot uint64) *machine {
@@ -93,7 +94,8 @@ func (m *machine) setHealth(h Health) {
 
 func (m *machine) kernelChanged() { m.dirty, m.linksStale = true, true }
 
-// step decides and acts, and returns the latest time for the next step.
+// step decides the state of each VIP, applies the result to the routers and the kernel, and publishes it to the members. It returns
+// the time by which it must be called again.
 func (m *machine) step(now time.Time) time.Time {
 	m.stall(now)
 	if m.linksStale {
@@ -105,7 +107,7 @@ func (m *machine) step(now time.Time) time.Time {
 	}
 	m.settle(now)
 	for _, u := range m.vipStates {
-		m.updateRing(u, now) // before the VIP is taken, so that the first packets are already forwarded
+		m.updateRing(u, now) // set up forwarding for other hosts' connections first, so that it works as soon as the VIP is taken
 		m.decide(u, now)
 		m.probePending(u, now)
 	}
@@ -123,6 +125,7 @@ func (m *machine) step(now time.Time) time.Time {
 	return m.next(now)
 }
 
+// readLinks refreshes the cached state of the interfaces and of the BGP sessions. An interface that cannot be read counts as down.
 func (m *machine) readLinks() {
 	m.readvertise = true
 	for _, u := range m.vipStates {

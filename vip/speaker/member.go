@@ -10,42 +10,43 @@ import (
 	"headgate/vip/grade"
 )
 
-// member is another host, as far as this one knows.
+// member is this host's view of another host in the group that shares the virtual IPs (VIPs). Each member publishes its state in a
+// message, with one entry per VIP.
 type member struct {
 	host   election.Host
-	id     uint32
+	id     uint32 // identifies the host in messages
 	alive  bool
 	since  time.Time // when alive last changed
-	reason string
-	proven bool      // its speaker is proven to have ended
-	quiet  time.Time // the time of the last MemberQuiet
+	reason string    // why the member is not alive
+	proven bool      // the member's process is known to have ended, and is not merely unreachable
+	quiet  time.Time // when its heartbeats last became overdue
 	state  *message
-	err    string           // its last state could not be read
+	err    string           // why its last message could not be decoded, or ""
 	grade  grade.Assessment // decoded from state
-	text   []byte           // the encoded state, to recognize repeats
+	text   []byte           // the last message as received, to recognize repeats
 
-	able     map[uint32]time.Time // by VIP: since when it could own it without a break
-	claiming map[uint32]time.Time // by VIP: since when it probes or adopts
-	older    bool                 // its last state came from a release without the ring; kept after it ends
-	keeping  map[uint32]time.Time // by VIP: since when it drains connections of it; kept after it ends
-	requests []uint32             // the nonces of its requests that were handled
+	able     map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
+	claiming map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
+	older    bool                 // its release cannot forward other hosts' connections; markDead keeps this
+	keeping  map[uint32]time.Time // by VIP ID: when it began draining old connections; markDead keeps this
+	requests []uint32             // the IDs of its move requests that have been handled
 }
 
-// maxNonces bounds what is remembered of a member's requests.
+// maxNonces limits the length of handledNonces.
 const maxNonces = 16
 
 func newMember(host election.Host, now time.Time) *member {
 	return &member{host: host, id: hostID(host), since: now, able: map[uint32]time.Time{}, claiming: map[uint32]time.Time{}, keeping: map[uint32]time.Time{}}
 }
 
-// hear stores a new state. It returns the previous one, and false if the new one is outdated.
+// updateState stores a message from the member, and returns the previous message. It returns false if the new message is outdated.
 func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	old := p.state
 	if old != nil {
 		switch {
 		case m.Boot == old.Boot && m.Sequence < old.Sequence:
-			return nil, false // a newer one came first by another path
-		case m.Boot != old.Boot:
+			return nil, false // a newer message has already arrived by another path
+		case m.Boot != old.Boot: // the member has restarted
 			clear(p.able)
 			clear(p.claiming)
 		}
@@ -64,7 +65,7 @@ func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	return old, true
 }
 
-// note records since when a condition has held.
+// trackSince keeps in since[id] the time at which the condition became true, and deletes the key when the condition is false.
 func note(since map[uint32]time.Time, id uint32, now time.Time, while func() bool) {
 	if _, known := since[id]; !while() {
 		delete(since, id)
@@ -73,7 +74,7 @@ func note(since map[uint32]time.Time, id uint32, now time.Time, while func() boo
 	}
 }
 
-// can reports that the host could own the VIP of e, wherever it is now.
+// canOwn reports whether the member could own the VIP that its entry e describes.
 func (p *member) can(e *entry) bool {
 	return e != nil && p.readyFor(e) && !p.state.Leaving && e.Able
 }
@@ -87,7 +88,6 @@ func (p *member) markAlive(now time.Time) {
 	}
 }
 
-// markDead marks the member as not alive.
 func (p *member) markDead(now time.Time, reason string) {
 	if p.alive {
 		p.since = now
@@ -103,7 +103,7 @@ func (p *member) has(hardware net.HardwareAddr) bool {
 	return p.state != nil && slices.ContainsFunc(p.state.Hardware, func(a net.HardwareAddr) bool { return bytes.Equal(a, hardware) })
 }
 
-// fresh returns the requests that were not handled before.
+// takeNewRequests returns the member's move requests that have not been handled yet, and marks them as handled.
 func (p *member) fresh() []request {
 	var list []request
 	for _, r := range p.state.Requests {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// memberEvent updates the state of a member.
+// handleMemberEvent processes an event from the failure detector about a member, which is another host that shares the virtual IPs
+// (VIPs). The event carries either the member's published state, or the news that the member has failed or left.
 func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 	if e.Host == m.Host {
 		return
@@ -29,14 +30,16 @@ func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 		p.quiet = now
 	case MemberGone:
 		p.markDead(now, e.Reason)
+		// Remember a member that may still have a VIP in its kernel, because the takeover depends on its last state.
 		if m.holderOf(p) == nil {
 			delete(m.members, e.Host)
 		}
 	}
 }
 
-// reannounceAfterLoss announces our VIPs again when a host is lost during a move. A successor may have announced the address without our hearing of it, and
-// an old owner may not have removed it. Either answers until the address expires in its kernel.
+// reannounceAfterLoss repeats the ARP or NDP announcements of this host's VIPs when a member fails during a handover. As the
+// successor, the member may have taken the address without reporting it. As the old owner, it may not have removed the address. In
+// both cases, its kernel responds until the address expires.
 func (m *machine) reannounceAfterLoss(now time.Time, p *member) {
 	for _, u := range m.vipStates {
 		e := p.state.find(u.id)
@@ -56,10 +59,12 @@ func (m *machine) holderOf(p *member) *vipState {
 	return nil
 }
 
+// handleMemberState marks the member as alive, and processes its encoded state. The state is empty if the member has published nothing
+// yet.
 func (m *machine) heard(now time.Time, p *member, text []byte) {
 	if len(text) == 0 || bytes.Equal(text, p.text) {
 		if len(text) == 0 && !p.alive && p.proven {
-			// What it owned ended with the run that crashed.
+			// The member has restarted after a crash, so the state of its previous process no longer applies.
 			p.state = nil
 			p.text = nil
 		}
@@ -95,7 +100,8 @@ func (m *machine) heard(now time.Time, p *member, text []byte) {
 	}
 }
 
-// learn compares the state of a member with the one before.
+// handleClaimChanges compares a member's state with its old state, and reacts if the member has given up a VIP or is adopting one. A
+// member adopts a VIP that is still in its kernel after a restart. A term is a counter that rises with each change of owner.
 func (m *machine) learn(now time.Time, p *member, old *message) {
 	for _, u := range m.vipStates {
 		before := old.find(u.id)
@@ -111,7 +117,7 @@ func (m *machine) learn(now time.Time, p *member, old *message) {
 		adopting := before != nil && before.Claim == claimAdopting
 		switch {
 		case u.state != Active:
-		case after.Claim == claimAdopting && !adopting: // its previous run may have announced the VIP
+		case after.Claim == claimAdopting && !adopting: // the member's previous process may have announced the VIP
 			u.scheduleAnnounces(now, m.Timing.Lifetime)
 		case lost, adopting && after.Claim == claimNone:
 			u.scheduleAnnounces(now, 0) // the other host has removed the addresses: tell the neighbours at once

@@ -15,85 +15,86 @@ import (
 	"headgate/vip/served"
 )
 
-// These limits keep a message within MaxMessageBytes for any terms; a test checks that.
+// This file defines the message in which each host tells the other hosts about its health and its virtual IPs (VIPs). The message is
+// sent with every heartbeat. These limits keep it within MaxMessageBytes, which a test checks.
 const (
-	// MaxMessageBytes is the longest state that is published; it fits into one heartbeat below any usual MTU.
+	// MaxMessageBytes is the maximum size of a message. It lets a heartbeat fit into any common MTU.
 	MaxMessageBytes = 1000
-	// MaxVIPs is how many VIPs are elected one by one. Each may have many addresses that move together.
+	// MaxVIPs is the maximum number of separately elected VIPs. Each may have many addresses that move together.
 	MaxVIPs = 64
 	// MaxHosts is the size of the largest supported group.
 	MaxHosts = 16
-	// maxSuccessors is how many hosts can be named as successors in one message. An entry has four bits for their number.
+	// maxSuccessors is how many different hosts one message can offer VIPs to. An entry has four bits to refer to a successor.
 	maxSuccessors = MaxHosts - 1
-	// maxHardware is how many of its hardware addresses a host reports. Others use them to attribute conflicts.
+	// maxHardware is how many of its MAC addresses a host reports. Other hosts use them to recognize its ARP and NDP packets.
 	maxHardware = 8
-	// maxRequests is how many moves can be asked for at the same time.
+	// maxRequests is the maximum number of move requests in one message.
 	maxRequests = 4
 )
 
-// version is the first byte of a message. A host of another version is not understood, and reported.
+// version is the first byte of a message. A message with another version is rejected with an error.
 const version = 1
 
-// claimState is a host's claim to one VIP.
+// claimState says whether a host owns a VIP or is about to take it.
 type claimState uint8
 
 const (
-	claimNone     claimState = iota // it does not own the VIP
-	claimAdopting                   // it has just started, and its kernel still holds the address
-	claimProbing                    // it asks whether somebody answers for the VIP, and takes it if not; in the mode ByAll, it is joining
-	claimActive                     // it owns the VIP
+	claimNone     claimState = iota // the host does not own the VIP
+	claimAdopting                   // the host has restarted, and its kernel still has the address
+	claimProbing                    // the host checks that the VIP is unused before taking it, or is about to announce it for ECMP
+	claimActive                     // the host owns the VIP
 )
 
 // entry is what one host reports about one VIP.
 type entry struct {
 	ID       uint32 // vipID of the VIP's name
 	Claim    claimState
-	Able     bool   // link up, not released by the administrator, the kernel takes the address
+	Able     bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
 	Priority uint8  // 1–254
-	Term     uint32 // of the claim if active, else the highest that the host has heard of
+	Term     uint32 // rises with each change of owner; a host that is not the owner sends the highest term that it has seen
 	// Offered is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
 	// draining its old connections.
 	Offered uint32
-	Manual  bool // the administrator asked for it: the successor keeps the VIP against a better candidate
+	Manual  bool // the administrator ordered the move, so a better candidate does not preempt the successor
 
-	independent bool // not sent: see markIndependent
+	independent bool // the VIP needs no proxy; not sent, but set from the receiver's configuration
 }
 
-// claiming reports that the host is about to take the VIP, if nothing speaks against it.
+// claiming reports whether the host is preparing to take the VIP.
 func (e *entry) claiming() bool { return e.Claim == claimProbing || e.Claim == claimAdopting }
 
-// request asks the owner of a VIP to give it to a host.
+// request asks the owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is handled only once.
 type request struct {
 	Nonce, VIP, To uint32
 }
 
 // message is the state of one host, published as a whole whenever it changes.
 type message struct {
-	Boot     uint64 // random, for one run of the speaker
-	Sequence uint64 // rises with each message of a boot
-	Ready    bool   // the proxy serves a complete revision
+	Boot     uint64 // the random ID of the sending process
+	Sequence uint64 // rises with each message of that process
+	Ready    bool   // the proxy serves a complete configuration
 	Draining bool
-	Leaving  bool // the speaker stops
-	Lasting  bool // the host's addresses have the lifetime Timing.Lasting
-	Ring     bool // its release supports the forwarding ring (see Next)
-	Sharing  bool // it is in the ring, and forwards packets of other hosts' connections
+	Leaving  bool // the process is shutting down
+	Lasting  bool // the host's addresses expire after Timing.LongLifetime
+	Ring     bool // the host's release can forward packets of other hosts' connections (see Next)
+	Sharing  bool // that forwarding is enabled
 	Hardware []net.HardwareAddr
 	Entries  []entry
 	Requests []request
 
 	// Graded is false for release 0.3 and older, which send none of the following fields.
 	Graded    bool
-	Level     int    // of the host's grade
-	Facts     uint32 // see grade.Assessment.Bits
-	HoldsBack bool   // the host does not want VIPs from an equally healthy one yet
-	Impeded   bool   // the entries with the lowest priority are of VIPs that the host cannot serve in full
+	Level     int    // the host's health grade, from 0 (healthy) to 3 (down)
+	Facts     uint32 // one bit per cause of that grade; see grade.Assessment.Bits
+	HoldsBack bool   // the host does not yet want VIPs from an equally healthy host
+	Impeded   bool   // the lowest priority in an entry means that the host cannot fully serve that VIP
 
-	// Serves is the zero value for release 0.4 and older.
+	// Serves summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
 	Serves served.Summary
 }
 
-// Older releases reject a message with additional bytes, but ignore a request for a VIP that they do not know. So the grade is sent as
-// a request for the VIP gradeRecord. Its Nonce holds the level and two flags, and its To holds the facts.
+// Older releases reject a message with additional bytes, but ignore a request for an unknown VIP. So the health grade is sent as a
+// fake request with the reserved VIP ID gradeRecord. Its field Nonce holds Level and two flags, and its field To holds Facts.
 const (
 	gradeRecord    = 0
 	gradeLevel     = 0xff
@@ -101,7 +102,7 @@ const (
 	gradeImpeded   = 1 << 9
 )
 
-// records returns the requests as they are sent.
+// records returns the real requests, followed by the fake requests that carry Serves and the grade.
 func (m *message) records() []request {
 	if !m.Graded {
 		return m.Requests
@@ -116,8 +117,8 @@ func (m *message) records() []request {
 	return slices.Concat(m.Requests, summaryRecords(m.Serves), []request{r})
 }
 
-// summaryRecords encodes a summary as further requests for the VIP gradeRecord. They precede the grade, because release 0.4 takes the
-// last such request for the grade. A later release may add records between the two.
+// summaryRecords packs a summary into six more fake requests with the VIP ID gradeRecord. They precede the grade, because release 0.4
+// reads the last fake request as the grade. A later release may add records between the summary and the grade.
 func summaryRecords(s served.Summary) []request {
 	if s == (served.Summary{}) {
 		return nil
@@ -134,7 +135,7 @@ func summaryRecords(s served.Summary) []request {
 
 // summaryOf is the inverse of summaryRecords. It gets all requests for the VIP gradeRecord.
 func summaryOf(r []request) served.Summary {
-	const withGrade = 7
+	const withGrade = 7 // six for the summary, and one for the grade
 	if len(r) < withGrade {
 		return served.Summary{}
 	}
@@ -148,7 +149,7 @@ func summaryOf(r []request) served.Summary {
 	}
 }
 
-// addRecord is the inverse of records.
+// addRecord stores a decoded request. Each fake request overwrites the grade, so the last one wins.
 func (m *message) addRecord(r request) {
 	if r.VIP != gradeRecord {
 		m.Requests = append(m.Requests, r)
@@ -169,7 +170,7 @@ func (m *message) assessment() grade.Assessment {
 	return grade.FromBits(m.Level, m.Facts)
 }
 
-// The bits of a message and of an entry.
+// These are the bits in the flags byte of a message.
 const (
 	flagReady = 1 << iota
 	flagDraining
@@ -179,17 +180,19 @@ const (
 	flagSharing
 )
 
+// These are the bits in the flags byte of an entry.
 const (
 	entryClaim     = 0b11
 	entryAble      = 1 << 2
 	entryManual    = 1 << 3
-	entrySuccessor = 4 // shift: number of the successor, 0 is nobody
+	entrySuccessor = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
 )
 
-// vipID is how a VIP is named on the wire; two names of one configuration never share an ID (New refuses them).
+// vipID returns the ID of a VIP in messages, which is never gradeRecord. New rejects a configuration in which two IDs collide.
 func vipID(name string) uint32 { return max(gradeRecord+1, hash32("vip\x00"+name)) }
 
-// id differs by mode, so that a host that would answer ARP for the VIP never takes a host that announces it by BGP for its owner.
+// id includes the mode in the VIP's ID. So if one host is configured for ARP and another for BGP, neither mistakes the other for the
+// owner of its VIP.
 func (v VIP) id() uint32 {
 	if v.Mode.BGP() {
 		return vipID(v.Name + "\x00" + string(v.Mode))
@@ -197,7 +200,7 @@ func (v VIP) id() uint32 {
 	return vipID(v.Name)
 }
 
-// hostID is how a host is named on the wire; never 0.
+// hostID returns the ID of a host in messages, which is never 0.
 func hostID(h election.Host) uint32 { return max(1, hash32("host\x00"+string(h))) }
 
 func hash32(text string) uint32 {
@@ -251,7 +254,7 @@ func (m *message) flags() byte {
 	return f
 }
 
-// successors lists the hosts that the entries name. Those beyond what a message can hold are offered nothing yet.
+// successors lists the hosts to which the entries offer VIPs. Offers to hosts beyond maxSuccessors are left out of this message.
 func (m *message) successors() []uint32 {
 	var ids []uint32
 	for _, e := range m.Entries {
@@ -275,10 +278,10 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 	return binary.AppendUvarint(b, uint64(e.Term))
 }
 
-// errMessage reports that a member's state cannot be read: it is of another version, or cut short.
+// errInvalidMessage means that a message has another version or is malformed.
 var errMessage = errors.New("the state of another host cannot be read")
 
-// reader decodes a message. After the first fault it returns only zeros.
+// reader decodes a message. If the input is too short or invalid, it sets fault and returns zeros, so callers can check once at the end.
 type reader struct {
 	rest  []byte
 	fault bool
@@ -312,7 +315,7 @@ func (r *reader) uvarint(most uint64) uint64 {
 	return v
 }
 
-// decode reads what encode wrote. The error is errMessage with what is wrong.
+// decode is the inverse of encode. Its errors wrap errInvalidMessage.
 func decode(text []byte) (*message, error) {
 	r := &reader{rest: text}
 	if v := r.byte(); v != version {

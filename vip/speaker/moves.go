@@ -1,7 +1,14 @@
 package speaker
 
-// This file decides on voluntary moves: those that neither a dead host nor a command forces. vip/served compares two hosts, and the
-// functions here add the waiting times.
+// This file decides on voluntary moves of a virtual IP (VIP), which are not forced by a dead host or by a command. A VIP moves
+// voluntarily when another host of the group (a member) is healthier, has a newer configuration, or has a higher priority.
+//
+// served.Compare rates a member against this host, and the functions here add the delays. In rising order, its verdicts are:
+//   - Worse, Unrelated (not comparable) and Equal;
+//   - Preferred: the member is the better choice for an unowned VIP, but that does not justify a move;
+//   - Steadier: both serve the same configuration, but only the member can read updates to it;
+//   - LessImpaired: both serve the same configuration, but this host has a partial fault such as a full disk;
+//   - Better.
 
 import (
 	"time"
@@ -11,9 +18,10 @@ import (
 	"headgate/vip/served"
 )
 
-// giveWayToSteadier is how long only this host must be unable to read its source before it hands over, although it has missed nothing.
+// giveWayToSteadier is the delay before a handover to a Steadier member. It is long, because this host has not missed an update yet.
 const giveWayToSteadier = 2 * time.Minute
 
+// ownHost describes this host for served.Compare. An independent VIP needs no proxy, so only the health level is set for it.
 func (m *machine) ownHost(u *vipState) served.Host {
 	if u.Independent {
 		return served.Host{Level: m.level(u)}
@@ -33,12 +41,14 @@ func (m *machine) verdict(u *vipState, p *member, e *entry) served.Verdict {
 	own, other := m.ownHost(u), m.memberHost(p, e)
 	v := served.Compare(&own, &other)
 	if v > served.Preferred && other.Blind() && !own.Blind() && !m.unfit() && m.onlyOthersLostNodes() {
-		// The member may have lost the nodes too. It could also pass the VIP on to the host that has, which would pass it back here.
+		// A third host cannot reach the cluster's nodes, and this member does not probe them (it is "blind"), so it may have the same fault.
+		// It could also pass the VIP on to the third host, which would pass it back here.
 		return served.Preferred
 	}
 	return v
 }
 
+// onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
 func (m *machine) onlyOthersLostNodes() bool {
 	for _, p := range m.members {
 		if p.alive && p.grade.Has(grade.Network) {
@@ -48,7 +58,7 @@ func (m *machine) onlyOthersLostNodes() bool {
 	return false
 }
 
-// unfit reports that this host does not fit its group, for example because it reads another cluster.
+// mismatchesGroup reports whether this host's configuration does not match its group, for example because it reads another cluster.
 func (m *machine) unfit() bool {
 	own := served.Host{State: m.serves}
 	for _, p := range m.members {
@@ -59,12 +69,12 @@ func (m *machine) unfit() bool {
 	return m.serves.Is(served.Unfit)
 }
 
-// unchecked reports that a host has yet to find out whether it fits a partner.
+// awaitsGroupCheck reports whether a host has just started, and has yet to compare its configuration with the partner's.
 func unchecked(host, partner served.Summary) bool {
 	return host.Is(served.Unchecked) && partner.Known()
 }
 
-// noteVerdict records since when another host has had an advantage. best is the highest verdict among the other hosts.
+// updateHandoverTimers starts or resets the two timers that isHandoverDue reads. best is the highest verdict among the members.
 func (m *machine) noteVerdict(u *vipState, best served.Verdict, now time.Time) {
 	if m.IgnoreGrade && !u.impeded {
 		best = served.Equal
@@ -81,13 +91,13 @@ func (m *machine) noteVerdict(u *vipState, best served.Verdict, now time.Time) {
 	}
 }
 
-// waitedOut reports whether another host has had its advantage for long enough. An impeded VIP does not wait, because a setting of
-// this host causes that, and not an event that other hosts may be about to notice.
+// isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
+// affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
 func (m *machine) waitedOut(u *vipState, now time.Time) bool {
 	if u.unsteady.IsZero() {
 		return false
 	}
-	premature := u.takenAlone && m.booting() // it would not have taken the VIP if it had heard the others in time
+	premature := u.takenAlone && m.booting() // this host took the VIP at start-up only because it had not yet heard from any member
 	return now.Sub(u.unsteady) >= giveWayToSteadier ||
 		!u.outranked.IsZero() && (u.impeded || premature || now.Sub(u.outranked) >= patience(m.level(u)))
 }
@@ -95,11 +105,14 @@ func (m *machine) waitedOut(u *vipState, now time.Time) bool {
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(u *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
 	u.pinnedAt = min(u.pinnedAt, m.level(u))
+	// Health is not compared if this host is draining, or if the administrator has moved the VIP here and this host's health has not
+	// become worse since.
 	if pinned := u.sticky && m.level(u) == u.pinnedAt; pinned || m.draining {
 		m.noteVerdict(u, served.Equal, now)
 		return election.Owner(policy, candidates, m.Host)
 	}
 	best := served.Equal
+	// healthier may get the VIP after a delay. rivals are this host and the members that may preempt it by priority.
 	var better, rivals []election.Candidate
 	for _, c := range candidates {
 		if p := m.members[c.Host]; p != nil {
@@ -134,17 +147,18 @@ func (m *machine) mayPreempt(u *vipState, p *member, level int) bool {
 	return !u.impeded && !p.state.HoldsBack && (level == 0 || !u.Independent && m.bothWithoutDaemon(p))
 }
 
-// bothWithoutDaemon recognizes hosts that run only the VIP process. They never get a better grade, so they elect as current hosts do.
+// bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts never reach the best
+// health level, so they are treated as healthy in elections.
 func (m *machine) bothWithoutDaemon(p *member) bool {
 	return m.grade.HasOnly(grade.NoDaemon) && p.grade.HasOnly(grade.NoDaemon)
 }
 
-// sharedView compares this host with the other hosts that could announce a VIP of the mode ByAll.
+// ecmpView compares this host with the members that could announce a VIP in the mode ByAll, where many hosts announce it at once.
 type sharedView struct {
-	hosts      int // including this one
-	ahead      int // are healthier, or equally healthy with a lower name
-	asGood     int // announce the VIP, and serve at least as well
-	announcing int // other hosts that announce the VIP
+	hosts      int // the hosts that could announce the VIP, including this host
+	ahead      int // the members that are healthier, or equally healthy with a name that sorts first
+	asGood     int // the members that announce the VIP and serve at least as well as this host
+	announcing int // the members that announce the VIP
 	// best is the highest verdict about a host that announces the VIP.
 	best served.Verdict
 	// risky is set if this host might serve worse than one that announces the VIP.
@@ -188,7 +202,7 @@ func (m *machine) sharedView(u *vipState) sharedView {
 // half is the number of hosts that make up at least half of the group.
 func (v sharedView) half() int { return (v.hosts + 1) / 2 }
 
-// givesWay reports whether this host leaves a VIP of the mode ByAll to hosts that serve better.
+// yieldsToHealthier reports whether this host leaves a VIP in the mode ByAll to hosts that serve better.
 func (m *machine) givesWay(u *vipState, now time.Time) bool {
 	if u.state == Active {
 		return m.waitedOut(u, now)
@@ -197,7 +211,8 @@ func (m *machine) givesWay(u *vipState, now time.Time) bool {
 	if u.Independent {
 		return v.best > served.Equal
 	}
-	// Such a host may have an older state than the others, even if their grade is as bad. It joins only if too few of them are left.
+	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
+	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
 	doubtful := m.holdsBack(now) || m.booting() || u.bgp.gaveWay && m.level(u) > 0
 	return v.risky || v.announcing > 0 && m.unfit() || v.best > served.Equal || doubtful && v.asGood >= v.half()
 }

@@ -8,34 +8,36 @@ import (
 	"headgate/vip/election"
 )
 
-// keptOwnerChanges is how many a Status reports.
+// maxOwnerChanges limits the history in Status.OwnerChanges.
 const keptOwnerChanges = 200
 
-// OwnerChange is a change of a VIP's owner as this host saw it. Unlike a Transition, it may be one between two other hosts.
+// OwnerChange records that this host has seen a virtual IP (VIP) get another owner. It may be a move between two other hosts, whereas
+// a Transition is always about this host.
 type OwnerChange struct {
 	At     time.Time     `json:"at"`
 	VIP    string        `json:"vip"`
 	From   election.Host `json:"from"` // From and To are "" for no owner
 	To     election.Host `json:"to"`
 	Reason Reason        `json:"reason"`
-	Detail string        `json:"detail,omitempty"` // for people
+	Detail string        `json:"detail,omitempty"` // a human-readable explanation
 }
 
-// owners derives the history of ownership from successive Statuses.
+// ownerHistory derives the changes of owner by comparing successive Status snapshots.
 type owners struct {
 	byVIP   map[string]*ownership
-	changes []OwnerChange // only appended to and cut at the front: readers share it
-	round   uint64
+	changes []OwnerChange // shared with readers of Status, so existing elements must not be modified
+	round   uint64        // counts the calls of update
 }
 
+// ownership is the last known owner of one VIP.
 type ownership struct {
 	host    election.Host
 	since   time.Time
-	settled bool // the start-up wait is over
-	round   uint64
+	settled bool   // this host has finished waiting for the other hosts at start-up
+	round   uint64 // the last round in which the VIP existed
 }
 
-// note fills in OwnerSince and OwnerChanges.
+// update records the changes since the previous snapshot, and fills in the fields OwnerSince and OwnerChanges of this snapshot.
 func (o *owners) note(s *Status) {
 	if o.byVIP == nil {
 		o.byVIP = map[string]*ownership{}
@@ -43,7 +45,7 @@ func (o *owners) note(s *Status) {
 	o.round++
 	for i := range s.VIPs {
 		v := &s.VIPs[i]
-		if v.Mode == ByAll {
+		if v.Mode == ByAll { // all healthy hosts announce such a VIP, so it has no owner
 			v.OwnerSince = v.Since
 			continue
 		}
@@ -68,6 +70,8 @@ func (o *owners) note(s *Status) {
 	s.OwnerChanges = slices.Clip(o.changes)
 }
 
+// describeChange builds the record for a VIP whose owner has just changed. If this host was not involved, the reason is inferred from
+// the state of the previous owner.
 func (o *ownership) change(s *Status, v *VIPStatus) OwnerChange {
 	c := OwnerChange{At: s.Time, VIP: v.Name, From: o.host, To: v.Owner, Reason: HandedOver}
 	var from MemberStatus

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// probe asks the wire for all addresses of one VIP at once.
+// probe is a request to find out, with ARP or NDP, whether any machine on the network already uses the addresses of a virtual IP (VIP).
 type probe struct {
-	token     uint64
-	vip       uint32
+	token     uint64 // matches the result to this probe
+	vip       uint32 // the ID of the VIP
 	addresses []Address
 }
 
-// answer is who answered for one address.
+// probeResponse holds the MAC address of the machine that responded for an address.
 type answer struct {
 	address  Address
 	hardware net.HardwareAddr
 }
 
-// probeResult is the result of a probe. An error for one address does not hide the answers for others.
+// probeResult collects the responses to a probe. If one address fails, it still has the responses for the other addresses.
 type probeResult struct {
 	token   uint64
 	vip     uint32
@@ -29,9 +29,10 @@ type probeResult struct {
 	failed  []Address // the addresses that could not be probed
 }
 
-// probeTimeout bounds a probe; it takes 40 ms when nobody answers.
+// probeTimeout is only a safeguard. A probe without any response normally ends after 40 ms.
 const probeTimeout = time.Second
 
+// run probes all addresses in parallel, and waits for the results.
 func (p probe) ask(ctx context.Context, wire Wire) probeResult {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
