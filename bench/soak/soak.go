@@ -11,27 +11,30 @@ import (
 	"headgate/test/kit/product"
 )
 
-// figures is what a run has measured.
+// measurements holds the results of a soak test.
 type figures struct {
 	clients []*tally
-	events  map[string]int
+	events  map[string]int // how often each event happened
 	memory  []growth
 }
 
-// event is something that happens regularly.
+// event is an action that the soak test repeats at a fixed interval.
 type event struct {
-	name  string // "" is not reported
+	name  string // "" omits the event from the report
 	every time.Duration
-	until time.Duration // 0 means to the end
-	do    func(t testing.TB, n int)
+	until time.Duration             // 0 means until the end of the run
+	do    func(t testing.TB, n int) // n counts the earlier runs
 
 	done int
 }
 
+// due returns the time of the next run, relative to the start.
 func (e *event) due() time.Duration { return time.Duration(e.done+1) * e.every }
 
+// soak sends traffic through two gateway hosts while it keeps changing their configuration, and records failures and memory growth.
 func soak(t testing.TB, s *stage.Stage, p plan, f *figures) {
-	// The API server ends with the thread that starts it, and entering a network namespace uses up any thread that is free.
+	// The API server is terminated when the thread that started it exits, and Go discards threads that have entered another network
+	// namespace. Lock this thread, so that it is never used for that.
 	runtime.LockOSThread()
 	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: p.testcluster, Rank: stage.Beside})
 	product.Must(t, err)
@@ -41,7 +44,8 @@ func soak(t testing.TB, s *stage.Stage, p plan, f *figures) {
 	memory := newSamples()
 	steady, reloaded := pair.hosts[0], pair.hosts[1]
 
-	// Only the second host is reloaded to the end. The workers of the first must live long enough to show a leak.
+	// new_profiles reloads nginx on both hosts, so it stops early. After that, only the second host is reloaded, because the workers of
+	// the first host must live long enough to show a leak.
 	play(t, p.lasts, f.events, []*event{
 		{name: "endpoint_changes", every: time.Second, do: site.replacePod},
 		{name: "route_changes", every: 2 * time.Second, do: site.replacePreview},
@@ -57,7 +61,7 @@ func soak(t testing.TB, s *stage.Stage, p plan, f *figures) {
 	f.events["reloads"] = steady.reloads(t) + reloaded.reloads(t)
 }
 
-// play runs the events one at a time, each when it is due, and counts them.
+// runEvents runs the events sequentially, each at its scheduled time, and counts them by name.
 func play(t testing.TB, lasts time.Duration, counts map[string]int, events []*event) {
 	for began := time.Now(); ; {
 		events = slices.DeleteFunc(events, func(e *event) bool { return e.due() > lasts || e.until > 0 && e.due() > e.until })

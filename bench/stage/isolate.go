@@ -17,27 +17,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inside marks the program's second run, in its namespace; headgate refuses variables of its own prefix that it does not
-// know. Its value is the core set apart.
+// isolatedVariable is the environment variable that marks the child process of Isolate. Its value is the number of the measured core.
+// It has no HEADGATE_ prefix, because headgate rejects unknown variables with that prefix.
 const inside = "BENCH_ISOLATED_CORE"
 
-// Division says who may run on which cores.
+// CorePolicy says how a benchmark uses the CPU cores.
 type Division string
 
 const (
-	// LastCoreApart leaves the last core to what Pin moves there; on a machine with one core everything shares it.
+	// ReserveLastCore reserves the last core for the processes that Pin moves there. It has no effect on a single-core machine.
 	LastCoreApart Division = "last core apart"
-	// AllShared leaves everything to the kernel.
+	// ShareAllCores lets all processes run on all cores.
 	AllShared Division = "all shared"
 )
 
-// Isolated reports whether this process is the one that Isolate started.
+// Isolated reports whether this process was started by Isolate.
 func Isolated() bool { return os.Getenv(inside) != "" }
 
-// Isolate runs this program again with the same arguments, in a network namespace in which loopback is up and
-// all of 10.244.0.0/16 is local (an API server refuses endpoints in 127.0.0.0/8), and gives its exit code. When
-// ctx ends the new process gets SIGTERM and is waited for. It is in a session of its own and has the rank First. It needs
-// root and iproute2.
+// Isolate runs this program again with the same arguments in a new network namespace, and returns its exit code.
+// In that namespace, all of 10.244.0.0/16 is local. Benchmarks use it for pods, because the API server rejects loopback endpoints.
+//
+// The child runs in its own session with HighPriority. When ctx ends, Isolate sends it SIGTERM and waits. It needs root and iproute2.
 func Isolate(ctx context.Context, division Division) (int, error) {
 	if os.Geteuid() != 0 {
 		return 0, errors.New("a network namespace of its own and pinned workers need root: run this as root")
@@ -46,7 +46,7 @@ func Isolate(ctx context.Context, division Division) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("find the program itself: %w", err)
 	}
-	// Affinity, niceness and Pdeathsig are of the thread that starts the child, so this one has to stay.
+	// The child inherits affinity and niceness from the thread that starts it, and Pdeathsig fires when that thread exits.
 	runtime.LockOSThread()
 	measured, err := divide(division)
 	if err != nil {
@@ -56,10 +56,10 @@ func Isolate(ctx context.Context, division Division) (int, error) {
 		return 0, fmt.Errorf("set the niceness: %w", err)
 	}
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
-	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...) //nolint:gosec // ourselves
+	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...) //nolint:gosec // runs this same program
 	cmd.Env = append(os.Environ(), inside+"="+strconv.Itoa(measured))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	// A session of its own: Ctrl-C reaches the child once, from here, and its rank is not that of the user's shell.
+	// With its own session, the child gets Ctrl-C only once, through this process, and does not share the priority of the user's shell.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM, Setsid: true}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	err = cmd.Run()
@@ -72,7 +72,8 @@ func Isolate(ctx context.Context, division Division) (int, error) {
 	return 0, nil
 }
 
-// divide takes the last core from this thread and from the children that it will start, or only names it.
+// applyCorePolicy returns the number of the last core. With ReserveLastCore, it also removes that core from the CPU affinity of this
+// thread and of its future children.
 func divide(division Division) (int, error) {
 	var set unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &set); err != nil {
@@ -99,7 +100,7 @@ func coresOf(set unix.CPUSet) []int {
 	return cores
 }
 
-// Cores gives the core that is set apart for what is measured, and those of everything else.
+// Cores returns the core for the measured processes, and the cores on which this process may run.
 func Cores() (measured int, others []int, err error) {
 	measured, err = strconv.Atoi(os.Getenv(inside))
 	if err != nil {
@@ -112,7 +113,7 @@ func Cores() (measured int, others []int, err error) {
 	return measured, coresOf(set), nil
 }
 
-// Pin moves a process (its first thread) to one core and gives it the rank First.
+// Pin moves the main thread of a process to one core, and gives the process HighPriority.
 func Pin(pid, core int) error {
 	var set unix.CPUSet
 	set.Set(core)
@@ -125,14 +126,15 @@ func Pin(pid, core int) error {
 // Machine describes the host in one line: processor, cores, memory, kernel, load.
 func Machine() string { return Hardware() + ", load " + first("/proc/loadavg") }
 
-// Hardware is the part of Machine that stays the same from one benchmark to the next.
+// Hardware is like Machine, but without the load, so its result is the same in every run.
 func Hardware() string {
 	model := field("/proc/cpuinfo", "model name")
-	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64) // 0 GiB reports that it is unknown
+	// An unknown size is shown as 0 GiB.
+	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64)
 	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, cores(), kib>>20, first("/proc/sys/kernel/osrelease"))
 }
 
-// cores counts those of the machine, not those of this process.
+// machineCoreCount returns the number of cores, regardless of this process's affinity.
 func cores() int {
 	b, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
@@ -141,6 +143,7 @@ func cores() int {
 	return strings.Count("\n"+string(b), "\nprocessor\t")
 }
 
+// readProcField returns the value of the first line "name: value" in a file.
 func field(path, name string) string {
 	b, err := os.ReadFile(path) //nolint:gosec // a file of /proc
 	if err != nil {
@@ -162,5 +165,5 @@ func first(path string) string {
 	return "unknown"
 }
 
-// Quick reports whether QUICK is set in the environment: fewer repetitions of the same work.
+// Quick reports whether the environment variable QUICK asks for a short run with fewer repetitions.
 func Quick() bool { return !slices.Contains([]string{"", "0"}, os.Getenv("QUICK")) }

@@ -13,17 +13,17 @@ import (
 	"headgate/internal/process"
 )
 
-// Memory of a process, in bytes: what of it is resident.
+// Memory breaks down the resident memory of a process, in bytes.
 type Memory struct {
-	// Own are the pages of private mappings that no other process has: what goes when this process ends.
+	// Own counts the pages of private mappings that only this process uses. They are freed when it exits.
 	Own int64
-	// Common are pages that other processes have, too: libraries, and what it has from its parent and never wrote to.
+	// Common counts the pages of private mappings that other processes use too: libraries, and copy-on-write pages from the parent.
 	Common int64
-	// Zones are shared mappings, as nginx's zones are, however many processes have touched their pages.
+	// Zones counts all resident pages of shared mappings, such as nginx's shared memory zones.
 	Zones int64
 }
 
-// Resident is all of it: VmRSS, as of the same moment.
+// Resident returns the total, which corresponds to VmRSS.
 func (m Memory) Resident() int64 { return m.Own + m.Common + m.Zones }
 
 // MemoryOf reads the memory of a process from /proc/PID/smaps (proc(5)).
@@ -39,9 +39,10 @@ func MemoryOf(pid int) (Memory, error) {
 	return m, nil
 }
 
-// memoryIn sums mappings: each begins with a line "address permissions …", followed by lines "Name: n kB".
+// parseSmaps adds up the mappings in an smaps file. Each begins with a line "address permissions …", followed by lines "Name: n kB".
 func memoryIn(smaps string) (Memory, error) {
 	m := Memory{}
+	// These maps say to which total each line is added, in a private mapping and in a shared mapping.
 	private := map[string]*int64{"Private_Clean:": &m.Own, "Private_Dirty:": &m.Own, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common}
 	zone := map[string]*int64{"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones}
 	mapping := private
@@ -51,7 +52,7 @@ func memoryIn(smaps string) (Memory, error) {
 		case len(fields) < 2:
 		case !strings.HasSuffix(fields[0], ":"):
 			mapping = private
-			if strings.HasSuffix(fields[1], "s") {
+			if strings.HasSuffix(fields[1], "s") { // permissions such as "rw-s"
 				mapping = zone
 			}
 		case mapping[fields[0]] != nil:
@@ -65,7 +66,7 @@ func memoryIn(smaps string) (Memory, error) {
 	return m, nil
 }
 
-// ProportionalMemory adds up the PSS of processes, in bytes. A page that they share, such as one of their binary, counts once.
+// ProportionalMemory returns the total proportional set size (PSS) of the processes in bytes, in which a shared page counts only once.
 func ProportionalMemory(pids ...int) (int64, error) {
 	var sum int64
 	for _, pid := range pids {
@@ -87,9 +88,9 @@ func AnonymousMemory(pid int) (int64, error) {
 	return int64(memory.Anonymous), nil
 }
 
-// ProcessCPU is the time that all threads of a process have spent on a core so far.
+// ProcessCPU returns the total CPU time of all threads of a process.
 func ProcessCPU(pid int) (time.Duration, error) {
-	const scheduler = 2 // CPUCLOCK_SCHED; the ID is made as clock_getcpuclockid(3) makes it
+	const scheduler = 2 // CPUCLOCK_SCHED. The clock ID below is built as in clock_getcpuclockid(3).
 	var spent unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|scheduler), &spent); err != nil {
 		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
@@ -97,7 +98,7 @@ func ProcessCPU(pid int) (time.Duration, error) {
 	return time.Duration(spent.Nano()), nil
 }
 
-// WakeUps is how often the living threads of a process have gone to sleep so far (voluntary_ctxt_switches in proc_pid_status(5)).
+// WakeUps returns how often the current threads of a process have slept (voluntary_ctxt_switches in proc_pid_status(5)).
 func WakeUps(pid int) (int64, error) {
 	threads, err := procfs.AllThreads(pid)
 	if err != nil {

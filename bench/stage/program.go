@@ -13,22 +13,22 @@ import (
 	"syscall"
 )
 
-// Program is a benchmark as its main function runs it.
+// Program describes a benchmark command. A main function fills it in and calls Main.
 type Program struct {
-	Name     string // "bench-churn"
+	Name     string // the make target, such as "bench-churn"
 	Division Division
-	// Flags adds flags of its own; nil adds none.
+	// Flags registers the benchmark's own flags. It may be nil.
 	Flags func(*flag.FlagSet)
-	// Binaries are paths that are flags with a default, made absolute before Run.
+	// Binaries lists the programs that the benchmark needs. Each gets a flag, and its path is made absolute before Run.
 	Binaries []Binary
 	// Prepare runs before the benchmark enters its network namespace, so it can download something. It may be nil.
 	Prepare func(ctx context.Context) error
-	// Run measures, in the namespace of the benchmark, and prints to out.
+	// Run performs the benchmark inside its network namespace, and prints the report to out.
 	Run func(ctx context.Context, s *Stage, out io.Writer) error
 }
 
-// Told makes a Run of what measures by a plan and what reports the figures. The plan is read when it runs: the flags are in it
-// then.
+// MeasureAndReport returns a Program.Run function that calls measure, and passes its results to report.
+// opts is a pointer, because the flags are only parsed into it later.
 func Told[P, F any](
 	plan *P, measure func(context.Context, *Stage, P) (F, error), report func(context.Context, io.Writer, P, F) error,
 ) func(context.Context, *Stage, io.Writer) error {
@@ -41,26 +41,26 @@ func Told[P, F any](
 	}
 }
 
-// Binary is a program that is measured or needed.
+// Binary defines a flag for the path of a program. The flag's value is stored in Path.
 type Binary struct {
 	Flag, Default, Usage string
 	Path                 *string
 }
 
-// Headgate is the flag of the binary to measure.
+// Headgate defines the flag -headgate, for the binary under test.
 func Headgate(path *string) Binary {
 	return Binary{Flag: "headgate", Default: "bin/headgate", Usage: "the `binary` to measure", Path: path}
 }
 
-// Testcluster is the flag of the API server.
+// Testcluster defines the flag -testcluster, for the Kubernetes API server.
 func Testcluster(path *string) Binary {
 	return Binary{Flag: "testcluster", Default: "bin/testcluster", Usage: "the `binary` of the API server", Path: path}
 }
 
-// Main runs the program with the arguments of the process until it ends or is asked to, and gives its exit code: 2 for
-// flags that cannot be read, 1 for a benchmark that did not come to its end.
+// Main parses the command line, re-executes the program in a new network namespace, and calls Run there.
+// It returns the exit code: 2 for invalid flags, and 1 if the benchmark failed or was interrupted.
 func (p Program) Main() int {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM) //nolint:forbidigo // a main makes the one
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM) //nolint:forbidigo // the root context
 	defer stop()
 	flags := flag.NewFlagSet(p.Name, flag.ContinueOnError)
 	flags.SetOutput(os.Stderr)
@@ -80,7 +80,7 @@ func (p Program) Main() int {
 		code, err = p.isolate(ctx)
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err) // there is nobody left to report it to
+		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err)
 		return 1
 	}
 	return code
@@ -116,7 +116,7 @@ func (p Program) run(ctx context.Context) (err error) {
 	return p.Run(ctx, s, os.Stdout)
 }
 
-// Command is how a benchmark was called, for its heading.
+// Command returns the make command that reproduces this run, for the report's heading.
 func Command(name string) string {
 	if Quick() {
 		return "make " + name + " QUICK=1"
@@ -124,7 +124,7 @@ func Command(name string) string {
 	return "make " + name
 }
 
-// Versions asks each program for its own; one that does not answer is "unknown".
+// Versions runs each command, such as {"nginx", "-v"}, and joins the first lines of their output. A failed command gives "unknown".
 func Versions(ctx context.Context, programs ...[]string) string {
 	var list []string
 	for _, argv := range programs {

@@ -13,30 +13,29 @@ import (
 	"headgate/internal/process"
 )
 
-// Rank says who goes first where several want the same core. It is a niceness (−20 to 19), of a process and, where the kernel
-// shares cores out by session (autogroup, sched(7)), of its session: there the niceness of a process counts within its
-// session only.
+// Priority is the CPU priority of a process, as a nice value from −20 to 19.
+// It is also applied to the process's session: with autogroup scheduling (sched(7)), the kernel divides CPU time among sessions first,
+// and a process's own nice value only matters within its session.
 type Rank int
 
 const (
-	// First is for what is measured, and for what measures it: it goes before other work of the machine, which would be
-	// measured, too.
+	// HighPriority is for the measured processes and the benchmark itself, so that other work on the machine disturbs them less.
 	First Rank = -10
-	// Beside is for what shares the host with what is measured: of a core that both want it gets a tenth.
+	// NormalPriority is for other processes of the measured host. They get a tenth of a core when they compete with HighPriority.
 	Beside Rank = 0
-	// Elsewhere stands for another machine: it runs where nobody else wants the core.
+	// IdlePriority is for processes that would run on another machine in production. They only use otherwise idle CPU time.
 	Elsewhere Rank = 19
 )
 
-// firstSlice is the time slice of the rank First: 'headgate proxy start' asks for the same. The others have the kernel's, which
-// is longer, so that First interrupts them whenever it wakes up.
+// highPrioritySlice is the scheduler time slice for HighPriority, the same that `headgate proxy start` requests.
+// Other processes keep the kernel's longer default, so a high-priority process preempts them as soon as it wakes up.
 const firstSlice = 100 * time.Microsecond
 
-// maxRounds bounds how often the threads of a process are listed: it may start some meanwhile.
+// maxRounds limits the passes over a process's threads. One pass may not be enough, because the process can start threads meanwhile.
 const maxRounds = 10
 
-// Put gives a rank to all threads of a process and to its session. What they start has it, too. Threads of the
-// real-time scheduler stay as they are. A process that has ended is not an error. It needs CAP_SYS_NICE.
+// SetPriority sets the priority of all threads of a process, and of its session. New threads and children inherit it.
+// It skips real-time threads, and ignores a process that has exited. It needs CAP_SYS_NICE.
 func Put(pid int, r Rank) error {
 	for range maxRounds {
 		changed, err := putThreads(pid, r)
@@ -47,7 +46,7 @@ func Put(pid int, r Rank) error {
 			break
 		}
 	}
-	// Kernels that do not group by session have no such file.
+	// The file does not exist on kernels without autogroup scheduling.
 	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(int(r))), 0)
 	if err != nil && !ended(err) {
 		return fmt.Errorf("set the niceness of the session of process %d: %w", pid, err)
@@ -72,20 +71,20 @@ func putThreads(pid int, r Rank) (changed bool, err error) {
 	return changed, nil
 }
 
-// putThread gives a thread its niceness and its slice (sched_setattr(2); sched_runtime is the slice of an ordinary thread since
-// Linux 6.12, and always 0 before).
+// setThreadPriority sets a thread's nice value and time slice with sched_setattr(2).
+// Since Linux 6.12, sched_runtime is the time slice of a normal thread. Older kernels always report 0.
 func putThread(id int, r Rank) (changed bool, err error) {
 	attr, err := unix.SchedGetAttr(id, 0)
 	if err != nil || attr.Policy != unix.SCHED_NORMAL {
-		return false, err //nolint:wrapcheck // putThreads does
+		return false, err //nolint:wrapcheck // the caller adds context
 	}
 	short := attr.Runtime == uint64(firstSlice)
 	if attr.Nice == int32(r) && (attr.Runtime == 0 || short == (r == First)) { //nolint:gosec // −20 to 19
 		return false, nil
 	}
-	attr.Nice, attr.Runtime = int32(r), 0 //nolint:gosec // likewise; 0 is the kernel's own slice
+	attr.Nice, attr.Runtime = int32(r), 0 //nolint:gosec // −20 to 19; a runtime of 0 selects the default slice
 	if r == First {
 		attr.Runtime = uint64(firstSlice)
 	}
-	return true, unix.SchedSetAttr(id, attr, 0) //nolint:wrapcheck // putThreads does
+	return true, unix.SchedSetAttr(id, attr, 0) //nolint:wrapcheck // the caller adds context
 }

@@ -15,7 +15,7 @@ import (
 	"headgate/bench/stage"
 )
 
-// Whatever starts it, a process has its own rank: with all of its threads, in all of its session.
+// The requested CPU priority must apply to all threads of a child process, and to its session (autogroup).
 func TestRanks(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -32,7 +32,7 @@ func TestRanks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, rank := range []stage.Rank{stage.First, stage.Beside, stage.Elsewhere} {
-		// This program, as a process of many threads.
+		// Use the test binary itself as a multithreaded child; see TestMain.
 		p, err := s.StartAt(t.Context(), rank, fmt.Sprint("child", rank), nil, "env", waits+"=1", self)
 		if err != nil {
 			t.Fatal(err)
@@ -54,14 +54,15 @@ func TestRanks(t *testing.T) {
 		}
 		session, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", p.PID()))
 		if err == nil && !strings.HasSuffix(strings.TrimSpace(string(session)), fmt.Sprint(" nice ", int(rank))) {
-			t.Errorf("rank %d: the session is %q", rank, session)
+			t.Errorf("priority %d: the session is %q", rank, session)
 		}
 	}
 }
 
+// checkThread verifies a thread's nice value, and that it has the short time slice only with HighPriority.
 func checkThread(t *testing.T, name string, rank stage.Rank) {
 	t.Helper()
-	const short = 100_000 // ns
+	const short = 100_000
 	id, err := strconv.Atoi(name)
 	if err != nil {
 		t.Fatal(err)
@@ -70,9 +71,9 @@ func checkThread(t *testing.T, name string, rank stage.Rank) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Before Linux 6.12 there are no slices to be seen.
+	// Before Linux 6.12, the time slice (Runtime) is always reported as 0.
 	if attr.Nice != int32(rank) || attr.Runtime != 0 && (attr.Runtime == short) != (rank == stage.First) {
-		t.Errorf("rank %d: thread %d has %+v", rank, id, attr)
+		t.Errorf("priority %d: thread %d has %+v", rank, id, attr)
 	}
 }
 
@@ -83,7 +84,7 @@ func TestAnEndedProcessHasNoRank(t *testing.T) {
 	}
 }
 
-// waits is set for a process that is not a test but the child of one.
+// childVariable is the environment variable that makes the test binary act as an idle child process instead of running tests.
 const waits = "BENCH_TEST_WAITS"
 
 func TestMain(m *testing.M) {
@@ -91,10 +92,10 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	_, _ = os.Stdout.WriteString("READY now\n")
-	_, _ = os.Stdin.Read(make([]byte, 1)) // it lives until its input ends: nothing comes
+	_, _ = os.Stdin.Read(make([]byte, 1)) // Block until the parent closes standard input or stops this process.
 }
 
-// needRoot skips a test that starts processes: to go before others needs root.
+// needRoot skips the test unless it runs as root, which is required to raise the priority of a process.
 func needRoot(t *testing.T) {
 	t.Helper()
 	if os.Geteuid() != 0 {

@@ -9,20 +9,20 @@ import (
 	"testing"
 )
 
-// scope is the testing.TB of the labs, which are written for tests: what would end a test ends the benchmark.
+// fakeTB implements testing.TB outside of `go test`, so that benchmark commands can reuse the helpers of the test suites.
 type scope struct {
-	testing.TB                 // never called: all that the labs use is below
-	ctx        context.Context //nolint:containedctx // as testing.TB has it
+	testing.TB                 // always nil; the helpers only call the methods below
+	ctx        context.Context //nolint:containedctx // needed for the Context method
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	cleanups []func()
 	failures error
 }
 
-// failure is what a scope is left with.
+// fatalPanic is the panic value with which Fatal aborts the function that RunWithTB called.
 type failure struct{ text string }
 
-// Within runs code that is written for tests, cleans up after it, and returns its failures.
+// RunWithTB calls f with a testing.TB, runs the registered cleanups, and returns the reported failures as an error.
 func Within(ctx context.Context, f func(t testing.TB)) (err error) {
 	s := &scope{ctx: ctx}
 	defer func() {
@@ -40,6 +40,7 @@ func Within(ctx context.Context, f func(t testing.TB)) (err error) {
 	return nil
 }
 
+// runCleanups runs the cleanups in reverse order of registration.
 func (s *scope) clean() {
 	for {
 		s.mu.Lock()
@@ -60,7 +61,7 @@ func (s *scope) Helper() {}
 // Name implements testing.TB.
 func (s *scope) Name() string { return "benchmark" }
 
-// Logf implements testing.TB: what led to a failure.
+// Logf implements testing.TB by writing to standard error.
 func (s *scope) Logf(format string, args ...any) { _, _ = fmt.Fprintf(os.Stderr, format+"\n", args...) }
 
 // Error implements testing.TB.
@@ -96,7 +97,7 @@ func (s *scope) Fatal(args ...any) { panic(failure{fmt.Sprint(args...)}) }
 // Fatalf implements testing.TB.
 func (s *scope) Fatalf(format string, args ...any) { panic(failure{fmt.Sprintf(format, args...)}) }
 
-// Skip implements testing.TB: the benchmark cannot do without.
+// Skip implements testing.TB. It fails, because a benchmark cannot continue without a prerequisite.
 func (s *scope) Skip(args ...any) { s.Fatal(args...) }
 
 // Cleanup implements testing.TB.

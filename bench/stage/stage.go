@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// exitTimeout is how long a child may take to end when it is asked to. One under callgrind writes its profile first.
+	// exitTimeout is how long a child may take to exit after a signal. It is long, because callgrind writes its profile first.
 	exitTimeout = time.Minute
-	// Poll is how often something is asked that gives no sign of its own.
+	// PollInterval is the usual interval for polling a condition.
 	Poll = 20 * time.Millisecond
 )
 
-// Stage owns a temporary folder and the processes of one benchmark. It is for one goroutine.
+// Stage owns the temporary folder and the child processes of one benchmark. It is not safe for concurrent use.
 type Stage struct {
-	// Dir is the folder; workers of another user can reach what is in it.
+	// Dir is the temporary folder. It is world-readable, because nginx workers run as another user.
 	Dir       string
 	processes []*Process
 }
 
-// New makes the folder. Close must be called.
+// New creates a Stage with an empty folder. The caller must call Close.
 func New() (*Stage, error) {
 	dir, err := os.MkdirTemp("", "headgate-bench-")
 	if err != nil {
@@ -41,7 +41,7 @@ func New() (*Stage, error) {
 	return &Stage{Dir: dir}, nil
 }
 
-// Close ends all processes, the youngest first, and removes the folder.
+// Close stops all processes in reverse order of their start, and removes the folder.
 func (s *Stage) Close() error {
 	var errs []error
 	for i := len(s.processes) - 1; i >= 0; i-- {
@@ -51,7 +51,7 @@ func (s *Stage) Close() error {
 	return errors.Join(errs...)
 }
 
-// Folder makes a folder below Dir.
+// Folder creates a subfolder of Dir, and returns its path.
 func (s *Stage) Folder(name string) (string, error) {
 	path := filepath.Join(s.Dir, name)
 	if err := os.MkdirAll(path, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
@@ -60,39 +60,40 @@ func (s *Stage) Folder(name string) (string, error) {
 	return path, nil
 }
 
-// Process is a child that lives until the stage is closed.
+// Process is a child process that is stopped when its Stage is closed.
 type Process struct {
 	name   string
 	cmd    *exec.Cmd
 	log    string
-	done   chan struct{} // closed once it has ended
-	err    error         // of its end; after done
+	done   chan struct{} // closed when the process has exited
+	err    error         // result of cmd.Wait; valid once done is closed
 	rank   Rank
 	leaves func() []int
 }
 
-// Start starts a process of the rank First whose output goes to a log file. leaves gives processes that it started outside
-// of its own process group and that must be gone with it; nil when there are none.
+// Start starts a process with HighPriority, and writes its output to a log file.
+// detachedPIDs returns the descendants that have left the process group, so that Close can kill them too. It may be nil.
 func (s *Stage) Start(ctx context.Context, name string, leaves func() []int, argv ...string) (*Process, error) {
 	return s.StartAt(ctx, First, name, leaves, argv...)
 }
 
-// StartAt is Start for a process of another rank.
+// StartWithPriority is like Start, with a chosen CPU priority.
 func (s *Stage) StartAt(ctx context.Context, rank Rank, name string, leaves func() []int, argv ...string) (*Process, error) {
 	log, err := os.OpenFile(filepath.Join(s.Dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
 	if err != nil {
 		return nil, fmt.Errorf("open the log of %s: %w", name, err)
 	}
 	defer func() { _ = log.Close() }()
-	// Close ends it, in its order, not the context.
+	// Canceling ctx must not kill the process, because Close stops the processes in a defined order.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...) //nolint:gosec // argv is the benchmark's own
 	cmd.Stdout, cmd.Stderr = log, log
-	// A session of its own keeps Ctrl-C for us; and the kernel shares cores out by session (autogroup), so that a peer
-	// in ours would get less of its core than headgate's proxy, which has one of its own, and do its work in larger
-	// batches. SIGTERM and not SIGKILL should we die, for a master takes its workers along only then. The threads of
-	// a Go process stay, so that of the start is ours for life.
+	// Setsid keeps Ctrl-C away from the child. It also makes comparisons fair: the kernel divides CPU time by session (autogroup), and
+	// headgate's nginx has its own session. A proxy in the benchmark's session would get less time and work in larger batches.
+	//
+	// Pdeathsig is SIGTERM, because an nginx master cannot stop its workers after SIGKILL. The signal is tied to the calling thread,
+	// which Go normally keeps until the program exits.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
-	// testcluster lives as long as its input does.
+	// Keep standard input open, because testcluster exits when it is closed.
 	if _, err := cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
@@ -108,7 +109,7 @@ func (s *Stage) StartAt(ctx context.Context, rank Rank, name string, leaves func
 	return p, Put(p.PID(), rank)
 }
 
-// Kill sends a signal and waits until the process has ended; another one may then be started in its place.
+// Kill sends a signal, and waits until the process has exited.
 func (p *Process) Kill(ctx context.Context, sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("signal %s: %w", p.name, err)
@@ -117,13 +118,13 @@ func (p *Process) Kill(ctx context.Context, sig syscall.Signal) error {
 	case <-p.done:
 		return nil
 	case <-ctx.Done():
-		return ctx.Err() //nolint:wrapcheck // Ctrl-C
+		return ctx.Err() //nolint:wrapcheck // only fails when interrupted
 	case <-time.After(exitTimeout):
 		return fmt.Errorf("%s did not end within %s of %s", p.name, exitTimeout, sig)
 	}
 }
 
-// WhileRunning returns a context that also ends when the process does.
+// WhileRunning returns a context that is canceled when the process exits.
 func (p *Process) WhileRunning(ctx context.Context) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
@@ -136,9 +137,8 @@ func (p *Process) WhileRunning(ctx context.Context) context.Context {
 // PID is the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Await calls ready every Poll until it returns nil, and gives up after timeout, with ctx, or when the
-// process ends; the error then shows the end of its log. Once it is ready, all its threads have its rank: those that it started
-// before Start could give it one have that of this process.
+// Await polls ready until it returns nil. It fails if the timeout expires, ctx ends or the process exits, and then includes the end of
+// the log in the error. On success, it sets the priority again, to cover threads that were created before Start could set it.
 func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -159,7 +159,7 @@ func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(c
 	}
 }
 
-// Said gives what follows prefix on the first line of the log that begins with it.
+// FindLogLine looks for the first complete log line with the prefix, and returns the rest of that line.
 func (p *Process) Said(prefix string) (string, bool) {
 	b, err := os.ReadFile(p.log)
 	if err != nil {
@@ -173,7 +173,7 @@ func (p *Process) Said(prefix string) (string, bool) {
 	return "", false
 }
 
-// Tail is the end of the log.
+// Tail returns the last 15 lines of the log.
 func (p *Process) Tail() string {
 	b, err := os.ReadFile(p.log)
 	if err != nil {
@@ -183,13 +183,13 @@ func (p *Process) Tail() string {
 	return strings.Join(lines[max(0, len(lines)-15):], "\n")
 }
 
-// end asks, waits, and kills what is left of the process's group and of what it left elsewhere.
+// stop sends SIGTERM and waits. Then it kills any remaining members of the process group, and the detached descendants.
 func (p *Process) end() error {
 	var left []int
 	if p.leaves != nil {
 		left = p.leaves()
 	}
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended already
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // The process may already have exited.
 	var err error
 	select {
 	case <-p.done:
@@ -197,19 +197,19 @@ func (p *Process) end() error {
 		err = fmt.Errorf("%s did not end within %s and was killed", p.name, exitTimeout)
 	}
 	for _, pid := range append(left, -p.PID()) {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // usually all are gone
+		_ = syscall.Kill(pid, syscall.SIGKILL) // Usually, they have all exited by now.
 	}
 	<-p.done
 	return err
 }
 
-// Wait waits, and gives the error of ctx when it ends first.
+// Wait sleeps for d, or until ctx ends, and returns ctx.Err().
 func Wait(ctx context.Context, d time.Duration) error {
 	retry.Sleep(ctx, d)
 	return ctx.Err()
 }
 
-// Listens is a condition for Await: somebody accepts connections at a TCP address.
+// Listens returns a condition for Await that passes once a TCP address accepts connections.
 func Listens(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)

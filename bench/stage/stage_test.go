@@ -63,10 +63,11 @@ func TestAwaitShowsWhatAChildSaidAtItsEnd(t *testing.T) {
 	}
 	err = p.Await(t.Context(), 10*time.Second, func(context.Context) error { return errors.New("not ready") })
 	if exit := new(exec.ExitError); !errors.As(err, &exit) || !strings.Contains(err.Error(), "no licence") {
-		t.Errorf("error %v, want the exit code and the last words", err)
+		t.Errorf("error %v, want the exit code and the child's output", err)
 	}
 }
 
+// A shell starts a busy loop as its child. The loop's CPU time must be readable, and Close must kill the loop too.
 func TestChildrenAndTheirTime(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -94,14 +95,15 @@ func TestChildrenAndTheirTime(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	// The shell is gone and leaves its child to init, which may take a moment.
-	for end := time.Now().Add(10 * time.Second); child != 0 && running(child); time.Sleep(time.Millisecond) { // nobody tells
+	// The loop is not a child of this process, so the test has to poll for its exit.
+	for end := time.Now().Add(10 * time.Second); child != 0 && running(child); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("process %d of the group is still there", child)
 		}
 	}
 }
 
+// running reports whether a process exists and is not a zombie.
 func running(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(stat), ") Z ")
@@ -113,8 +115,9 @@ func TestMachine(t *testing.T) {
 	}
 }
 
+// Touching a private mapping must increase Memory.Own, and touching a shared mapping must increase Memory.Zones.
 func TestMemoryIsOfItsKind(t *testing.T) {
-	const size = 64 << 20 // what the test itself takes meanwhile is little beside it
+	const size = 64 << 20 // large enough to outweigh the test's other allocations
 	take := func(kind int) {
 		b, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, kind|unix.MAP_ANON)
 		if err != nil {

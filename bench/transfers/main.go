@@ -1,5 +1,6 @@
-// Command transfers is `make bench-transfers`. It measures uploads and downloads of a distant client for each HTTP version, and the
-// memory that idle gRPC streams and stalled uploads take. HAProxy runs the same cases. See docs/further-measurements.md.
+// Command transfers implements `make bench-transfers`. It measures upload and download speeds over a high-latency link for each HTTP
+// version, and the proxy's memory for idle gRPC streams and stalled uploads. HAProxy runs the same cases for comparison.
+// See docs/further-measurements.md.
 package main
 
 import (
@@ -18,13 +19,13 @@ import (
 	"headgate/test/kit/slowlink"
 )
 
-// plan says how much is measured.
+// options holds the settings of a benchmark run. The flags in main describe them.
 type plan struct {
 	headgate                  string
 	fileMiB, streams, uploads int
 }
 
-// result is the RESULT line.
+// result is printed as JSON on the report's last line.
 type result struct {
 	Speeds []speedRow  `json:"speeds"`
 	Memory []memoryRow `json:"memory"`
@@ -57,7 +58,7 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) 
 				r.Speeds = append(r.Speeds, measureSpeeds(t, start(t, startPod(t)), int64(p.fileMiB)<<20)...)
 			}))
 		}
-		// Each case gets a new proxy, which has no freed memory to reuse.
+		// Start a new proxy for each case, because reusing freed memory would hide growth.
 		for _, load := range memoryLoads(p) {
 			err = errors.Join(err, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				backend := startPod(t)

@@ -21,7 +21,7 @@ const (
 	requestsPerConnection = 50
 )
 
-// load is a number of requests that the pod holds without reading them.
+// load is a test case for the proxy's memory use: many requests that stay open, because the backend pod never reads or answers them.
 type load struct {
 	name, protocol string
 	requests       int
@@ -49,6 +49,7 @@ func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.R
 		request.ContentLength = 1 << 30
 		return request
 	}
+	// Five zero bytes are an empty gRPC message. The pipe then blocks until ctx ends.
 	silence, writer := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = writer.Close() })
 	body := io.MultiReader(strings.NewReader("\x00\x00\x00\x00\x00"), silence)
@@ -58,6 +59,7 @@ func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.R
 	return request
 }
 
+// measureMemory opens all requests of the load, and reports by how much the proxy's private memory has grown.
 func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 	before, err := stage.MemoryOf(p.workerPID)
 	product.Must(t, err)
@@ -76,10 +78,11 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 				if response, err := transport.RoundTrip(request); err == nil {
 					_ = response.Body.Close()
 				}
-				refused.Add(1)
+				refused.Add(1) // The pod never responds, so any completed request was refused.
 			}()
 		}
-		// A proxy may block a whole connection behind one stalled upload. The row then shows fewer open requests.
+		// Wait for this batch to reach the pod. A timeout is no error: a proxy may block a whole connection behind one stalled upload, and
+		// the result then shows fewer open requests.
 		_ = product.Poll(2*time.Second, func() error {
 			if backend.held.Load()+refused.Load() < int64(sent) {
 				return io.ErrNoProgress
@@ -87,7 +90,7 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 			return nil
 		})
 	}
-	for read := int64(-1); read != file.read.Load(); { // until all buffers are full
+	for read := int64(-1); read != file.read.Load(); { // Wait until the uploads have filled all buffers.
 		read = file.read.Load()
 		product.Must(t, stage.Wait(ctx, 2*time.Second))
 	}

@@ -13,15 +13,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// pod is the backend of all cases. It speaks HTTP/1.1, and HTTP/2 without TLS.
+// pod is the backend of the transfer benchmark. It serves and accepts files of any size, over HTTP/1.1 and cleartext HTTP/2.
 type pod struct {
 	address string
-	held    atomic.Int64 // the requests for /hold, which the pod neither reads nor responds to
+	held    atomic.Int64 // counts requests for /hold, which the pod never reads or answers
 	stop    func()
 }
 
 func startPod(t testing.TB) *pod {
-	// With the large segments of loopback, the kernel would buffer megabytes of each stalled upload.
+	// Use Ethernet's TCP segment size. With the large segments of loopback, the kernel would buffer megabytes of each stalled upload.
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460) })
 	}}

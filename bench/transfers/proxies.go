@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// proxy serves files.route.test and grpc.route.test on port 443, with its default buffers and windows.
+// proxy is a running headgate or HAProxy. It serves files.route.test and grpc.route.test on port 443, with its default buffer sizes
+// and flow control windows.
 type proxy struct {
 	name      string
 	workerPID int
@@ -22,6 +23,7 @@ type proxy struct {
 
 func (p *proxy) speaks(protocol string) bool { return slices.Contains(p.protocols, protocol) }
 
+// startHeadgate starts headgate with one nginx worker. It enables HTTP/3 if the installed nginx supports it.
 func startHeadgate(t testing.TB, backend *pod) *proxy {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)

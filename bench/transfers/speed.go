@@ -37,7 +37,8 @@ func newTransport(t testing.TB, protocol, ip string) http.RoundTripper {
 	if protocol == overHTTP3 {
 		transport := &http3.Transport{
 			TLSClientConfig: httpclient.SNI(""),
-			QUICConfig:      &quic.Config{InitialStreamReceiveWindow: 6 << 20, InitialConnectionReceiveWindow: 15 << 20}, // as Chrome has
+			// Chrome's values
+			QUICConfig: &quic.Config{InitialStreamReceiveWindow: 6 << 20, InitialConnectionReceiveWindow: 15 << 20},
 			Dial: func(ctx context.Context, _ string, config *tls.Config, settings *quic.Config) (*quic.Conn, error) {
 				return quic.DialAddr(ctx, ip+":443", config, settings)
 			},
@@ -55,6 +56,8 @@ func newTransport(t testing.TB, protocol, ip string) http.RoundTripper {
 	return transport
 }
 
+// measureSpeeds uploads and downloads a file of size bytes with each protocol, over a simulated slow link.
+// HTTP/1.1 must be first in p.protocols, because the percentages refer to it.
 func measureSpeeds(t testing.TB, p *proxy, size int64) (rows []speedRow) {
 	for _, transfer := range []struct{ name, method string }{{"upload", http.MethodPut}, {"download", http.MethodGet}} {
 		mbits := map[string]float64{}

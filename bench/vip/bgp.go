@@ -12,10 +12,10 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// routed is headgate behind a router.
+// headgateWithBGP is a set of headgate hosts that announce their virtual IP (VIP) to a router by BGP.
 type routed struct {
 	headgate
-	hosts []*viplab.Host // those that announce while all is well
+	hosts []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
 func (r routed) Settled(t testing.TB) {
@@ -31,7 +31,8 @@ func (b *bench) routedLab(t testing.TB, from string, hosts ...string) *viplab.La
 	})
 }
 
-// bgp returns the part that plays the events while "all" hosts or the "owner" announce the VIP.
+// bgpFailovers returns a benchmark part that measures the failure events with BGP.
+// from says which hosts announce the VIP: "all", or only the "owner".
 func (b *bench) bgp(from string) func(testing.TB) {
 	into := &side{name: "bgp_" + from, bgp: true}
 	b.figures.routed = append(b.figures.routed, into)
@@ -48,28 +49,29 @@ func (b *bench) bgp(from string) func(testing.TB) {
 	}
 }
 
-// group is what was measured of a group in which all hosts announce one VIP.
+// groupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
 type group struct {
 	Hosts int `json:"hosts"`
-	// Least and Most are the connections of one host, relative to an equal share.
+	// Least and Most are the lowest and highest number of connections on any host, divided by the average.
 	Least float64 `json:"least_share"`
 	Most  float64 `json:"most_share"`
-	// The CPU time of a VIP process is in percent of one core; what a host sends while idle goes to the other hosts and to the router.
+	// The CPU usage is per VIP process, in percent of one core. The idle traffic is what one host sends to other hosts and the router.
 	IdleCPU     float64 `json:"idle_cpu_percent"`
 	LoadedCPU   float64 `json:"loaded_cpu_percent"`
 	IdlePackets float64 `json:"idle_packets_per_second"`
 	IdleKbit    float64 `json:"idle_kbit_per_second"`
-	// PerConnection counts the packets that all hosts send for one connection. It would rise with the group if they passed packets on.
+	// PerConnection is the number of packets that all hosts together send per client connection.
+	// It would grow with the group if the hosts forwarded packets to each other.
 	PerConnection float64 `json:"packets_per_connection"`
 	Connections   int     `json:"connections"`
-	Failed        int     `json:"failed"` // including those during the restart of one host
+	Failed        int     `json:"failed"` // includes failures while one host restarts
 }
 
-// usage is the sum of all hosts so far.
+// usage holds cumulative counters, summed over all hosts.
 type usage struct {
 	at                           time.Time
 	cpuSeconds, packets, kilobit float64
-	accepted                     []int
+	accepted                     []int // connections, for each host
 }
 
 func usageOf(t testing.TB, l *viplab.Lab) usage {
@@ -87,7 +89,7 @@ func usageOf(t testing.TB, l *viplab.Lab) usage {
 	return u
 }
 
-// groupSizes measures one size after the other.
+// measureGroupSizes runs measureGroup for each configured number of hosts.
 func (b *bench) groupSizes(t testing.TB) {
 	t.Helper()
 	for _, size := range b.plan.sizes {
@@ -99,6 +101,7 @@ func (b *bench) groupSizes(t testing.TB) {
 	}
 }
 
+// measureGroup measures a group of hosts while it is idle, under load, and while one host restarts.
 func (b *bench) groupOf(t testing.TB, size int) group {
 	t.Helper()
 	var names []string
@@ -109,7 +112,7 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 	all := routed{headgate{l}, l.Hosts}
 	l.Start(t)
 	all.Settled(t)
-	pause(t, 2*time.Second) // gossip has spread the joins
+	pause(t, 2*time.Second) // Let the gossip about the new members die down.
 
 	begin := usageOf(t, l)
 	pause(t, b.plan.groupTime)
@@ -129,7 +132,8 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 		shares = append(shares, float64(loaded.accepted[i]-idle.accepted[i]))
 		total += shares[i]
 	}
-	idleFor, loadedFor := idle.at.Sub(begin.at).Seconds()*float64(size), loaded.at.Sub(idle.at).Seconds()*float64(size) // in seconds of one host
+	// host-seconds
+	idleFor, loadedFor := idle.at.Sub(begin.at).Seconds()*float64(size), loaded.at.Sub(idle.at).Seconds()*float64(size)
 	idlePackets := (idle.packets - begin.packets) / idleFor
 	return group{
 		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
@@ -140,11 +144,11 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 	}
 }
 
-// reportBGP prints what the table of events lacks, and adds it to the result.
+// reportBGP prints the connection survival with BGP and the table of group sizes, and adds both to the JSON result.
 func reportBGP(out io.Writer, f *figures, result map[string]any) error {
 	for _, s := range f.routed {
 		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, counted(s)); err != nil {
-			return err //nolint:wrapcheck // the writer's own words
+			return err //nolint:wrapcheck // a write error needs no context
 		}
 		result[s.name+"_flows_survived"] = share(s)
 	}
@@ -158,5 +162,5 @@ func reportBGP(out io.Writer, f *figures, result map[string]any) error {
 		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.Least, g.Most), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
 			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
 	}
-	return table.Write(out) //nolint:wrapcheck // likewise
+	return table.Write(out) //nolint:wrapcheck // the error already has context
 }

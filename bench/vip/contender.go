@@ -16,22 +16,25 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// contender is what moves a VIP between two hosts, the first of which has the higher priority.
+// contender is one of the compared failover implementations, headgate or keepalived. It moves a virtual IP (VIP) between two hosts, of
+// which the first has the higher priority.
 type contender interface {
-	// Start begins on a host and returns when it runs; Stop ends it as its unit does.
+	// Start starts the failover process on a host. Stop stops it gracefully, as systemd would.
 	Start(t testing.TB, h *viplab.Host)
 	Stop(t testing.TB, h *viplab.Host)
+	// Kill sends SIGKILL to the failover process. KillBoth also kills nginx.
 	Kill(t testing.TB, h *viplab.Host)
 	KillBoth(t testing.TB, h *viplab.Host)
+	// Freeze suspends the failover process, and Thaw resumes it.
 	Freeze(t testing.TB, h *viplab.Host)
 	Thaw(t testing.TB, h *viplab.Host)
-	// Talk is what its hosts say to each other.
+	// Talk returns the protocol between the hosts, so that the benchmark can block it.
 	Talk() viplab.Talk
-	// Settled waits until the first host owns the VIP and all is well.
+	// Settled waits until the first host owns the VIP and the state is stable.
 	Settled(t testing.TB)
 }
 
-// headgate is ours.
+// headgate implements contender with headgate's VIP process.
 type headgate struct{ lab *viplab.Lab }
 
 func (g headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
@@ -46,12 +49,11 @@ func (g headgate) Settled(t testing.TB) {
 	until(t, "the first host owns the VIP again", func() bool { return g.lab.Settled(t) == g.lab.Hosts[0] })
 }
 
-// keepalived is Debian's, with one VRRP instance: advertisements at an interval, and a script that looks each second
-// whether nginx lives.
+// keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
 type keepalived struct {
 	lab      *viplab.Lab
 	kernel   *viplab.Kernel
-	interval time.Duration
+	interval time.Duration // between VRRP advertisements
 	running  map[*viplab.Host]*labhost.Process
 }
 
@@ -87,7 +89,7 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	}
 	script, file := filepath.Join(h.Dir(), "proxy-lives"), filepath.Join(h.Dir(), "keepalived.conf")
 	pid, vrrp := filepath.Join(h.Dir(), "keepalived.pid"), filepath.Join(h.Dir(), "vrrp.pid")
-	// After kill -9 it may find another process under the number that stands there, and not start.
+	// Remove the PID files from a killed run. If their PIDs have been reused, keepalived refuses to start.
 	for _, stale := range []string{pid, vrrp} {
 		if err := os.Remove(stale); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)
@@ -118,7 +120,7 @@ func (k *keepalived) signal(t testing.TB, h *viplab.Host, sig syscall.Signal) {
 	k.running[h].Wait(t)
 }
 
-// Stop implements contender: SIGTERM goes to the parent, as systemd's KillMode=process of Debian's unit has it.
+// Stop implements contender. It signals only the main process, like KillMode=process in Debian's systemd unit.
 func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	if err := syscall.Kill(k.running[h].PID(), syscall.SIGTERM); err != nil {
@@ -169,7 +171,8 @@ func (k *keepalived) Settled(t testing.TB) {
 	}
 }
 
-// master reports whether keepalived says so of the host: its addresses may be those of a run before.
+// isMaster reports whether the latest state in the host's keepalived log is MASTER. Having the addresses is not proof, because a
+// killed keepalived leaves them behind.
 func master(t testing.TB, h *viplab.Host) bool {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(h.Dir(), "keepalived.log"))
@@ -181,8 +184,8 @@ func master(t testing.TB, h *viplab.Host) bool {
 		strings.LastIndex(string(text), ") Entering FAULT"))
 }
 
-// waitTimeout is how long a steady state is waited for: clients of a host that returned with keepalived are black-holed for
-// 46 s.
+// waitTimeout limits the wait for a stable state. It is long, because with keepalived, clients can be black-holed for 46 s after a
+// host has returned.
 const waitTimeout = 90 * time.Second
 
 func until(t testing.TB, what string, so func() bool) {

@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// clusterStarts starts three hosts at once.
+// measureClusterStarts repeatedly starts three hosts at once. It records how soon a host has the virtual IP (VIP), and how often the
+// VIP changes hands afterwards.
 func (b *bench) clusterStarts(t testing.TB) {
 	t.Helper()
 	for range b.plan.starts {
@@ -46,12 +47,13 @@ func (b *bench) clusterStart(t testing.TB) {
 	b.figures.flaps += kernel.Shares(t, viplab.Web4(), began).Changes - 1
 }
 
-// The thousand addresses move in groups.
+// The takeover benchmark uses 1,000 addresses, in groups that each move as a unit.
 const (
 	groups  = 40
 	members = 25
 )
 
+// thousandVIPs returns these groups, and the total number of addresses.
 func thousand() ([]viplab.VIP, int) {
 	var vips []viplab.VIP
 	for g := range groups {
@@ -64,14 +66,14 @@ func thousand() ([]viplab.VIP, int) {
 	return vips, groups * members
 }
 
-// takeovers kills the owner of a thousand addresses, and waits until the last one is announced.
+// measureTakeovers kills the owner of 1,000 addresses, and measures the time until the other host has announced them all.
 func (b *bench) takeovers(t testing.TB) {
 	t.Helper()
 	vips, count := thousand()
 	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
 	l.Hosts[0].Settings = []string{"priority: 150"}
 	l.Start(t)
-	// The host that takes over serves more than that: its own address stands for it.
+	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
 	others := viplab.NewClient(t, l.Client, viplab.Address4(l.Hosts[1].Number), time.Millisecond)
 	for range b.plan.takeovers {
 		headgate{l}.Settled(t)
@@ -82,7 +84,7 @@ func (b *bench) takeovers(t testing.TB) {
 func (b *bench) takeover(t testing.TB, l *viplab.Lab, others *viplab.Client, count int) {
 	t.Helper()
 	first, second := l.Hosts[0], l.Hosts[1]
-	pause(t, time.Second) // its own announcements are over
+	pause(t, time.Second) // Let the first host finish its announcements.
 	b.figures.beside.quiet.add(others.Cut(t))
 	if err := stage.Within(t.Context(), func(t testing.TB) {
 		heard := viplab.Announced(t, l.Client)
@@ -100,20 +102,20 @@ func (b *bench) takeover(t testing.TB, l *viplab.Lab, others *viplab.Client, cou
 	}); err != nil {
 		t.Fatal(err)
 	}
-	pause(t, time.Second) // all announcements
+	pause(t, time.Second) // Include the repeated announcements.
 	b.figures.beside.taken.add(others.Cut(t))
 	first.StartProxy(t)
 	first.StartVIP(t)
-	others.Cut(t) // starting a host costs CPU, too
+	others.Cut(t) // Discard these attempts, which were slowed down by the start of the processes.
 	headgate{l}.Settled(t)
 	pause(t, time.Second)
 	b.figures.beside.back.add(others.Cut(t))
 }
 
-// waits is how long clients of another address waited, at each event.
+// bystanderStats records the failures and delays of the client that does not use the moving addresses.
 type waits struct {
 	failed  int
-	longest []float64 // ms, of each event
+	longest []float64 // the slowest attempt of each repetition, in ms
 }
 
 func (w *waits) add(attempts []viplab.Attempt) {
@@ -129,17 +131,16 @@ func (w *waits) add(attempts []viplab.Attempt) {
 
 func (w *waits) String() string { return fmt.Sprintf("%s ms, %d failed", spread(w.longest), w.failed) }
 
-// load is the competition that must move nothing.
+// cpuStress describes CPU contention that must not cause a false failover.
 type load struct {
 	lasts time.Duration
-	hogs  int // processes that want all of the CPU
+	hogs  int // number of busy-looping processes
 	quota int // percent of one CPU for the first host; 0: no limit
 }
 
-// hogs is how many there are unless told otherwise.
 const hogs = 8
 
-// underLoad lets two hosts with much competition alone for a while: nothing must move.
+// measureUnderStress runs two healthy hosts under CPU contention, and counts VIP moves and false failure detections.
 func (b *bench) underLoad(t testing.TB) {
 	t.Helper()
 	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
@@ -172,8 +173,8 @@ func (b *bench) underLoad(t testing.TB) {
 	}
 }
 
-// limitCPU puts the VIP process and the proxy of a host into a control group with a share of one CPU (cpu.max of
-// cgroup-v2, or cpu.cfs_quota_us of the version before, where real-time processes have a limit of their own).
+// limitCPU limits a host's VIP process and nginx to a percentage of one CPU. It uses cpu.max with cgroup v2.
+// With cgroup v1, it uses cpu.cfs_quota_us, and the separate limit for real-time processes.
 func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 	t.Helper()
 	const period = 100000 // microseconds
@@ -185,7 +186,7 @@ func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { // the processes are still there: they go back
+	t.Cleanup(func() { // Move the processes out first, because only an empty cgroup can be removed.
 		for _, pid := range processes(h) {
 			_ = os.WriteFile(filepath.Join(root, "cgroup.procs"), fmt.Append(nil, pid), 0o600)
 		}
@@ -206,7 +207,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// processes are those of a host.
+// hostPIDs returns the process IDs of a host's VIP process and of nginx.
 func processes(h *viplab.Host) []int {
 	return slices.Concat([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID()))
 }

@@ -16,37 +16,38 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The limits of the group, and for how many seconds clients exceed the rate.
+// A group of gateway hosts shares a rate limit of groupRate requests per second, and a quota of groupQuota requests per month.
+// Clients exceed the rate for rateSeconds.
 const groupRate, groupQuota, rateSeconds = 100, 2000, 6
 
-// limits is how exactly a group counts for clients that spread their requests over all its hosts. Each figure is relative to what one
-// host would give.
+// limitAccuracy shows how accurately a group enforces shared limits when a client spreads its requests over all hosts.
+// Each value is divided by the exact result of a single host, so 1 is perfect.
 type limits struct {
 	Hosts int `json:"hosts"`
-	// Twice and Tenfold are for clients that send that multiple of the rate.
+	// Twice and Tenfold are the results for clients that send at two and at ten times the allowed rate.
 	Twice   rated `json:"rate_twice"`
 	Tenfold rated `json:"rate_tenfold"`
-	// Known is the lowest count of a quota on any host, one second after the last request.
+	// Known is the lowest quota usage that any host reports, one second after the last request.
 	Known float64 `json:"quota_known"`
-	// Admitted is what a client gets that sends half of its quota each second.
+	// Admitted is the number of admitted requests for a client that sends half of its quota every second.
 	Admitted float64 `json:"quota_admitted"`
 }
 
-// rated are the admitted requests: in the first second, in which the burst is used, after it, and in all.
+// rateAccuracy holds the admitted requests in the first second (which includes the burst), in the later seconds, and overall.
 type rated struct {
 	First float64 `json:"first_second"`
 	Later float64 `json:"later"`
 	All   float64 `json:"all"`
 }
 
-// limitedGroup has real daemons, because the counts travel through them.
+// limitedGroup is a group of hosts with shared limits. It runs real daemons, because they exchange the counters.
 type limitedGroup struct {
 	testing.TB
 	hosts  []*hosts.Host
 	client http.Client
 }
 
-// groupLimits measures the smallest group and the largest, but at most of 8 hosts: more daemons and proxies overload two cores.
+// measureGroupLimits measures the smallest and the largest group size, capped at 8 hosts. More would overload a two-core machine.
 func (b *bench) groupLimits(t testing.TB) {
 	t.Helper()
 	product.Must(t, product.Use(b.plan.headgate))
@@ -76,7 +77,8 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 }
 
 func limitedSite(name string, requests int, per string) string {
-	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s}, spec: {limits: [{requests: %d, per: %s, scope: group}]}}
+	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s}, `+
+		`spec: {limits: [{requests: %d, per: %s, scope: group}]}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -87,7 +89,7 @@ spec:
 `, name, requests, per)
 }
 
-// measure begins in an idle group, whose hosts look for counts least often.
+// measure first lets the group become idle. That is the worst case, because idle hosts poll the counters least often.
 func (g *limitedGroup) measure() limits {
 	pause(g, 3*time.Second)
 	l := limits{Hosts: len(g.hosts)}
@@ -102,9 +104,11 @@ func (g *limitedGroup) measure() limits {
 
 func (g *limitedGroup) rate(client string, perSecond int) rated {
 	admitted := g.send("rate", client, perSecond, rateSeconds)
+	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
 	return rated{ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate)}
 }
 
+// measureQuotaSync uses a tenth of the quota, and returns the fraction of that usage that every host knows of one second later.
 func (g *limitedGroup) known(client string) float64 {
 	sent := sum(g.send("quota", client, groupQuota/10, 1))
 	<-time.After(time.Second)
@@ -113,14 +117,14 @@ func (g *limitedGroup) known(client string) float64 {
 	for i, h := range g.hosts {
 		asking.Go(func() {
 			_, left := g.get(h, "quota", client)
-			counts[i] = groupQuota - left - 1
+			counts[i] = groupQuota - left - 1 // Do not count this request itself.
 		})
 	}
 	asking.Wait()
 	return ratio(slices.Min(counts), sent)
 }
 
-// send asks the hosts in turn, without waiting for answers. It returns how many requests of each second were admitted.
+// send sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
 func (g *limitedGroup) send(site, client string, perSecond, seconds int) []int {
 	passed, began := make([]bool, perSecond*seconds), time.Now()
 	var requests sync.WaitGroup

@@ -1,6 +1,8 @@
-// Command vip is `make bench-vip`: what clients notice when the owner of a VIP stops, dies, is cut off or hangs, beside keepalived in the
-// same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab); a client opens a new
-// connection each 1 ms by IPv4 and each 2 ms by IPv6. See docs/performance.md.
+// Command vip implements `make bench-vip`. It measures the outage that clients see when the host that owns a virtual IP (VIP) stops,
+// dies, loses its network or hangs. It covers failover by ARP and by BGP, and compares headgate with keepalived.
+//
+// Each host is a network namespace with the real headgate and nginx (test/kit/viplab). A client opens a new IPv4 connection every 1
+// ms, and a new IPv6 connection every 2 ms. See docs/performance.md.
 package main
 
 import (
@@ -18,23 +20,23 @@ import (
 	"headgate/vip/speaker"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate       string
-	repeats        int // of each event
-	rivals         int // the same for keepalived
-	events         string
-	longPause      time.Duration // of the process that is stopped
+	headgate       string        // path of the binary
+	repeats        int           // repetitions of each failure event with headgate
+	rivals         int           // repetitions with keepalived
+	events         string        // regular expression that selects events
+	longPause      time.Duration // how long a frozen process stays suspended
 	load           load
-	flows          int // open connections of each family
-	starts         int // of a cluster
-	takeovers      int // of 1,000 addresses
-	moves          int // planned ones in a row
+	flows          int // long-lived connections per IP family
+	starts         int // repetitions of starting three hosts at once
+	takeovers      int // repetitions of the takeover of 1,000 addresses
+	moves          int // number of consecutive planned VIP moves
 	keepalived     bool
 	advertInterval time.Duration // keepalived's advert_int
 	router         string        // "" for no BGP
-	sizes          []int         // of groups
-	groupTime      time.Duration // for which a group is idle; its load lasts twice as long
+	sizes          []int         // numbers of hosts for the scaling measurements
+	groupTime      time.Duration // idle phase of a scaling measurement; the load phase is twice as long
 }
 
 func (p *plan) setSizes(text string) error {
@@ -57,7 +59,7 @@ func main() {
 	if stage.Quick() {
 		p.repeats, p.rivals, p.longPause, p.load.lasts, p.starts, p.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
 		p.sizes, p.groupTime = []int{4}, time.Second
-		p.moves = 0 // its load would disturb the parts that run beside it
+		p.moves = 0 // The load of that part would disturb the parts that run in parallel.
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-vip", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
