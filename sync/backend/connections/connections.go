@@ -1,5 +1,5 @@
-// Package connections lists the connections that the other processes of this host have open to backends (sock_diag(7)). It finds those
-// of nginx, also in workers from before a reload, and those of the stream process. It needs no privileges.
+// Package connections lists the connections that other processes on this host have open to backends, using sock_diag(7). That includes
+// nginx workers, even old ones from before a reload, and headgate's TCP and UDP proxy. It needs no privileges.
 package connections
 
 import (
@@ -22,7 +22,7 @@ type Connection struct {
 	inode     uint32
 }
 
-// OfOtherProcesses lists the connections to the wanted addresses. It leaves out those of this process, such as health checks and probes.
+// OfOtherProcesses lists the connections to the wanted remote addresses. It omits the connections of this process, such as health checks.
 func OfOtherProcesses(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
 	before, err := list(transport, wanted)
 	if err != nil || len(before) == 0 {
@@ -35,7 +35,8 @@ func OfOtherProcesses(transport model.Transport, wanted func(netip.AddrPort) boo
 	if err := deleteOwnSockets(foreign); err != nil {
 		return nil, err
 	}
-	// A probe may have ended before this process's sockets were read. It is missing from a second list.
+	// One of our own connections may have closed between the first listing and deleteOwnSockets, and would then look foreign. So list the
+	// sockets again, and keep only those that are still open.
 	after, err := list(transport, wanted)
 	return slices.DeleteFunc(after, func(c Connection) bool { return !foreign[c.inode] }), err
 }

@@ -1,5 +1,7 @@
-// Package controlplane turns the key vip.controlPlane into TCP services for the kernel, and keeps their endpoints current with health
-// checks. The VIP process runs it, so it works without the daemon, nginx and the cluster. See docs/design/0064-control-plane.md.
+// Package controlplane load-balances the Kubernetes API servers behind a virtual IP address (VIP), as configured by vip.controlPlane.
+// It health-checks the control-plane nodes, and describes the TCP services that the kernel should forward to them.
+// It runs in headgate's VIP process, so it needs neither the daemon, nor nginx, nor a working cluster. See
+// docs/design/0064-control-plane.md.
 package controlplane
 
 import (
@@ -26,16 +28,17 @@ import (
 	"headgate/sync/backend/healthcheck"
 )
 
-// A silent node is left after at most fall × (interval + timeout) = 2.6 s, and one that announces its shutdown after fall × interval.
+// Timing of the health checks. An unresponsive node is removed after at most fall × (interval + timeout) = 2.6 s. A node whose /readyz
+// announces a shutdown is removed after fall × interval.
 const (
 	interval = 500 * time.Millisecond
 	timeout  = 800 * time.Millisecond
-	fall     = 2
-	rise     = 3
+	fall     = 2 // consecutive failures that mark an endpoint as down
+	rise     = 3 // consecutive successes that mark it as healthy again
 )
 
-// slowTimeout is how long a check waits for a server that is down but accepts connections. A late response still counts as a failure.
-// But if all servers are slow, for example because etcd is, the response shows which of them is shutting down.
+// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A late response still counts as a failure.
+// But if all servers are slow, for example because etcd is, the responses show which of them is shutting down.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
@@ -46,11 +49,11 @@ type Balancer struct {
 	apiPort   uint16
 	endpoints []netip.AddrPort
 	checker   *healthcheck.Checker
-	changed   chan struct{} // capacity 1: an endpoint has begun or ceased to accept connections, or to be alive
+	changed   chan struct{} // signals that an endpoint's result has changed in connected or alive(); capacity 1
 
-	mu          sync.Mutex // guards the rest
+	mu          sync.Mutex // guards the fields below
 	results     map[netip.AddrPort]result
-	credentials *credentials // nil: none
+	credentials *credentials // nil if the checks are anonymous
 }
 
 // New returns a Balancer for a valid configuration. All endpoints count as healthy until Run has checked them.
@@ -86,8 +89,8 @@ func (b *Balancer) Run(ctx context.Context, apply func(context.Context)) error {
 	}
 }
 
-// AddTo returns a copy of d with the services of the control plane. They replace everything that d has on the VIP, so that no object
-// of the cluster can use that address, even if the daemon has an older configuration.
+// AddTo returns a copy of the desired forwarding state with the control plane's services added. It removes all other services on the
+// VIP, so that no Kubernetes object can use that address, even if the daemon runs with an older configuration.
 func (b *Balancer) AddTo(d forward.Desired) forward.Desired {
 	services := make(map[forward.Key]*forward.Service, len(d.Services)+1)
 	maps.Copy(services, d.Services)
@@ -102,9 +105,14 @@ func (b *Balancer) AddTo(d forward.Desired) forward.Desired {
 	return d
 }
 
-// peers returns the healthy endpoints of a port. If there is none, an unready server is better than none at all: kubeadm talks to the
-// first API server while it starts, and an administrator must reach one to repair the cluster. Servers that are only slow, or
-// are recovering, are preferred to those that say that they are not ready.
+// selectPeers returns the endpoints of a port that get new connections. It takes the first of these groups that is not empty:
+//  1. healthy endpoints,
+//  2. endpoints that are only slow, or are recovering,
+//  3. endpoints that accept connections but are not ready,
+//  4. all endpoints.
+//
+// An unready server is better than none: kubeadm talks to the first API server while it starts, and an administrator needs one to
+// repair the cluster.
 func (b *Balancer) peers(port uint16) []forward.Peer {
 	var healthy, alive, listening, all []forward.Peer
 	for _, endpoint := range b.endpoints {
@@ -133,6 +141,7 @@ func (b *Balancer) peers(port uint16) []forward.Peer {
 	return all
 }
 
+// isDown reports whether the endpoint is marked as down. The checker lists verdicts only for such endpoints.
 func (b *Balancer) isDown(endpoint netip.AddrPort) bool {
 	return slices.ContainsFunc(b.checker.Verdicts(), func(v snapshot.Verdict) bool { return v.Address == endpoint })
 }
@@ -143,7 +152,8 @@ func (b *Balancer) lastResult(endpoint netip.AddrPort) result {
 	return b.results[endpoint]
 }
 
-// Unreachable reports that no node responds to this host at all, not even with a refusal. Another host may have a working path.
+// Unreachable reports whether this host gets no reply from any node, not even "connection refused". In that case, another edge host
+// may have a working network path.
 func (b *Balancer) Unreachable() bool {
 	return !slices.ContainsFunc(b.endpoints, func(endpoint netip.AddrPort) bool {
 		last := b.lastResult(endpoint)
@@ -164,7 +174,7 @@ func (b *Balancer) Status() (list []vipclient.ControlPlaneEndpoint) {
 	return list
 }
 
-// probe is the Probe of the checker.
+// probe runs one health check for the checker, and records the detailed result.
 func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	limit := timeout
 	if b.isDown(endpoint) && b.lastResult(endpoint).connected {

@@ -31,6 +31,8 @@ func startSlowServer(t *testing.T, address netip.AddrPort, status int) netip.Add
 	return netip.MustParseAddrPort(listener.Addr().String())
 }
 
+// Both API servers are so slow that they are marked as down. The balancer must still prefer the one that is ready over the one that is
+// shutting down.
 func TestStoppingServerIsLeftWhileAllServersAreSlow(t *testing.T) {
 	ready := startSlowServer(t, netip.MustParseAddrPort("127.0.0.21:0"), http.StatusOK)
 	stopping := startSlowServer(t, netip.AddrPortFrom(ready.Addr().Next(), ready.Port()), http.StatusInternalServerError)

@@ -13,11 +13,11 @@ import (
 	"headgate/sync/backend/healthcheck"
 )
 
-// result is the outcome of one check. The zero value means that there has been none.
+// checkResult is the outcome of one health check of a control-plane endpoint. The zero value means that it has not been checked yet.
 type result struct {
 	err           error // nil if the endpoint is healthy
 	connected     bool
-	status        int  // of /readyz; 0 without a response, and for the extra ports
+	status        int  // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
 	authenticated bool // the request carried the credentials
 }
 
@@ -51,7 +51,7 @@ func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) result {
 	r := b.request(ctx, endpoint, c)
 	mustBeReady := provenValid && r.authenticated
 	if r.authenticated && r.refused() {
-		r = b.request(ctx, endpoint, nil) // an expired token must not hide what the server tells everybody
+		r = b.request(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
 	}
 	alive := r.status == http.StatusOK || r.refused() && !mustBeReady
 	if r.status != 0 && !alive {
@@ -60,7 +60,7 @@ func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) result {
 	return r
 }
 
-// credentialsFor returns the credentials, and whether another server has just accepted them.
+// credentialsFor returns the current credentials, and whether a different API server accepted them in its last check.
 func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, provenValid bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -70,7 +70,7 @@ func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, prov
 	return b.credentials, provenValid
 }
 
-// request connects to an endpoint, and asks for /readyz if that is an API server. c may be nil.
+// requestReadiness connects to an endpoint. On the API server's port, it also requests /readyz. If creds is nil, the request is anonymous.
 func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *credentials) result {
 	dialer := net.Dialer{Timeout: timeout}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
@@ -86,6 +86,7 @@ func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *cred
 	if r.err = conn.SetDeadline(deadline); r.err != nil {
 		return r
 	}
+	// The handshake sets r.authenticated only if the server's certificate belongs to the cluster. Other servers never get the token.
 	secure := tls.Client(conn, c.tlsConfig(&r.authenticated))
 	if r.err = secure.HandshakeContext(ctx); r.err != nil {
 		return r

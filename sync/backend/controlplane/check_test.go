@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// issue returns a CA if issuer is nil.
+// issueCertificate returns a certificate signed by issuer, or a self-signed CA if issuer is nil.
 func issue(t *testing.T, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
 	public, private, err := ed25519.GenerateKey(nil)
 	must(t, err)
@@ -51,6 +51,8 @@ func encode(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
+// The health check requests /readyz. It may send credentials only to a verified API server of the cluster. A 401 or 403 counts as
+// healthy, unless the request had credentials that another server has accepted.
 func TestReadinessCheck(t *testing.T) {
 	const name = "kubernetes.default.svc"
 	ca := issue(t, nil, "cluster")
@@ -66,8 +68,8 @@ func TestReadinessCheck(t *testing.T) {
 	}
 	for title, c := range map[string]struct {
 		server                   *tls.Certificate
-		anonymous, authenticated int // the statuses of /readyz
-		acceptedElsewhere        bool
+		anonymous, authenticated int  // status of /readyz without and with credentials
+		acceptedElsewhere        bool // another API server has accepted the credentials
 		wantHealthy              bool
 	}{
 		"ready":                             {apiServer, 401, 200, false, true},
@@ -111,6 +113,7 @@ func TestReadinessCheck(t *testing.T) {
 	}
 }
 
+// The control plane's virtual IP is 192.0.2.9. AddTo must drop every other service on that address, and keep services on other addresses.
 func TestNoOtherServiceCanUseTheVIP(t *testing.T) {
 	keyOf := func(address string) forward.Key {
 		return forward.Key{Address: netip.MustParseAddrPort(address), Transport: model.TCP}

@@ -10,14 +10,14 @@ import (
 	"headgate/sync/backend/healthcheck"
 )
 
-// credentials are parsed vipclient.ClusterCredentials. They never change.
+// credentials are the cluster credentials with which health checks request an API server's /readyz. They are immutable once parsed.
 type credentials struct {
 	vipclient.ClusterCredentials
 	roots       *x509.CertPool
 	certificate tls.Certificate // empty if there is only a token
 }
 
-// SetCredentials replaces the credentials of the checks. With incomplete ones, the checks are anonymous.
+// SetCredentials replaces the credentials of the health checks. If they are incomplete, the checks are anonymous.
 func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -26,7 +26,8 @@ func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 	}
 }
 
-// parseCredentials returns nil if there is nothing to send, or no way to verify a server. The daemon reports a faulty kubeconfig.
+// parseCredentials returns nil if there is neither a token nor a client certificate, or if servers could not be verified. It returns
+// no error, because the daemon already reports a faulty kubeconfig.
 func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	c := &credentials{ClusterCredentials: given, roots: x509.NewCertPool()}
 	if !c.roots.AppendCertsFromPEM([]byte(given.CA)) || given.ServerName == "" || strings.ContainsAny(given.Token, "\r\n") {
@@ -39,8 +40,9 @@ func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	return c
 }
 
-// tlsConfig accepts every server, because the CA is unknown before the cluster exists and after it was rebuilt. It sets verified if the
-// server belongs to the cluster, and only then offers the client certificate. c may be nil.
+// tlsConfig returns a TLS configuration that accepts every server, because the CA is unknown before the cluster exists and after it is
+// rebuilt. The handshake sets *verified if the server belongs to the cluster, and offers the client certificate only then. The
+// receiver may be nil.
 func (c *credentials) tlsConfig(verified *bool) *tls.Config {
 	config := healthcheck.UnverifiedTLS()
 	if c == nil {

@@ -18,7 +18,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The errors of an attempt. Their texts have no local ports or message IDs, so that a lasting failure is reported once.
+// Lookup errors. Their messages contain no local ports or message IDs, so a lasting failure always looks the same and is reported only
+// once.
 var (
 	errNoSuchName  = errors.New("the name does not exist (NXDOMAIN)")
 	errNoAddresses = errors.New("the name has neither A nor AAAA records")
@@ -30,45 +31,45 @@ var (
 
 const (
 	maxChain = 16 // CNAMEs followed for one name
-	maxHops  = 8  // questions asked for one name, when a server does not follow the chain itself
+	maxHops  = 8  // queries for one name, if the server does not follow the CNAME chain itself
 
-	// udpSize is what we offer by EDNS(0): the size that DNS flag day 2020 found to avoid fragments.
+	// udpSize is the EDNS(0) buffer size that we advertise. DNS Flag Day 2020 recommends it to avoid IP fragmentation.
 	udpSize = 1232
 
 	serverTimeout  = 2 * time.Second
 	serverAttempts = 2
-	// resolvConfAge is how long a read of resolv.conf counts, so that a thousand names read it once.
+	// resolvConfCacheTime is how long resolv.conf is cached, so that resolving a thousand names reads it only once.
 	resolvConfAge = 5 * time.Second
 )
 
-// exchanger sends one question to one server over one transport ("udp" or "tcp").
+// exchanger sends one DNS query to one server over "udp" or "tcp". Tests replace it.
 type exchanger interface {
 	exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort, network string) (*dns.Msg, error)
 }
 
-// client asks the configured servers.
+// client is a DNS stub resolver for the names of ExternalName Services. Unlike net.Resolver, it also returns TTLs.
 type client struct {
 	wire       exchanger
-	fixed      []netip.AddrPort
+	fixed      []netip.AddrPort // if empty, the servers come from the file resolvConf
 	resolvConf string
 
 	mu     sync.Mutex // guards cached
 	cached servers
 }
 
-// servers are who to ask, how long to wait for one and how many rounds to make.
+// serverConfig lists the DNS servers, with the timeout for each query and the number of passes over the list.
 type servers struct {
 	list     []netip.AddrPort
 	timeout  time.Duration
 	attempts int
-	read     time.Time
+	read     time.Time // when resolv.conf was read
 }
 
 func newClient(config Config) *client {
 	return &client{wire: wire{}, fixed: config.Servers, resolvConf: config.ResolvConf}
 }
 
-// lookup resolves both families of a name, side by side.
+// lookup resolves the A and AAAA records of a name in parallel.
 func (c *client) lookup(ctx context.Context, name string) answer {
 	if address, err := netip.ParseAddr(name); err == nil {
 		return literal(address)
@@ -85,7 +86,7 @@ func (c *client) lookup(ctx context.Context, name string) answer {
 	return both
 }
 
-// literal answers an IP address by itself. It never changes, so it is asked as seldom as possible.
+// resolveLiteral returns the result for a name that is an IP address. That result never changes, so it gets the maximum TTL.
 func literal(address netip.Addr) answer {
 	if address.Zone() != "" {
 		return answer{family{err: errZone}, family{err: errZone}}
@@ -98,8 +99,7 @@ func literal(address netip.Addr) answer {
 	return answer{v6: one}
 }
 
-// family asks for one record type and follows CNAMEs, within an answer and, when a server stops halfway, by
-// another question.
+// lookupFamily resolves either A or AAAA records. It follows CNAMEs, and sends another query if a reply ends in the middle of the chain.
 func (c *client) family(ctx context.Context, name string, qtype uint16) family {
 	seen := map[string]bool{}
 	ttl := ^uint32(0)
@@ -119,7 +119,7 @@ func (c *client) family(ctx context.Context, name string, qtype uint16) family {
 		case reply.Rcode == dns.RcodeNameError:
 			return family{err: errNoSuchName}
 		case dns.CanonicalName(end) == dns.CanonicalName(name), hasSOA(reply):
-			// NODATA (RFC 2308 section 2.2): an SOA says that the end of the chain has no such record.
+			// The name exists, but has no record of this type (NODATA, RFC 2308 section 2.2). After a CNAME, an SOA record signals that.
 			return family{}
 		}
 		name = end
@@ -127,8 +127,8 @@ func (c *client) family(ctx context.Context, name string, qtype uint16) family {
 	return family{err: errChain}
 }
 
-// follow walks the CNAME chain of an answer from name. It returns the last name reached, the addresses found
-// there, and the lowest TTL on the way.
+// followCNAMEs follows the CNAME chain in a reply, starting at name. It returns the last name reached, that name's addresses, and the
+// lowest TTL in the chain. seen collects the visited names across replies, to detect loops.
 func follow(reply *dns.Msg, name string, qtype uint16, seen map[string]bool) (string, []netip.Addr, uint32, error) {
 	aliases := map[string]*dns.CNAME{}
 	for _, record := range reply.Answer {
@@ -156,6 +156,7 @@ func follow(reply *dns.Msg, name string, qtype uint16, seen map[string]bool) (st
 	}
 }
 
+// addressesOf returns the reply's addresses of the given type for the name owner, and their lowest TTL.
 func addressesOf(reply *dns.Msg, owner string, qtype uint16) ([]netip.Addr, uint32) {
 	var addresses []netip.Addr
 	ttl := ^uint32(0)
@@ -191,8 +192,8 @@ func hasSOA(reply *dns.Msg) bool {
 	return false
 }
 
-// ask puts one question to the servers in order, in as many rounds as configured, and returns the first answer
-// that says something of the name: NOERROR or NXDOMAIN. Other codes are that server's own trouble.
+// query tries the servers in order, for the configured number of passes. It returns the first NOERROR or NXDOMAIN reply. Any other
+// response code counts as a failure of that server.
 func (c *client) ask(ctx context.Context, name string, qtype uint16) (*dns.Msg, error) {
 	who, err := c.servers()
 	if err != nil {
@@ -219,7 +220,7 @@ func (c *client) askServer(ctx context.Context, name string, qtype uint16, serve
 	question.SetEdns0(udpSize, false)
 	reply, err := c.exchange(ctx, question, server, timeout)
 	if err == nil && reply.Rcode == dns.RcodeFormatError {
-		// A server from before EDNS (RFC 6891 section 7).
+		// The server does not support EDNS, so retry without it (RFC 6891 section 7).
 		question = new(dns.Msg).SetQuestion(name, qtype)
 		reply, err = c.exchange(ctx, question, server, timeout)
 	}
@@ -236,7 +237,7 @@ func (c *client) askServer(ctx context.Context, name string, qtype uint16, serve
 	return reply, nil
 }
 
-// exchange asks by UDP, and by TCP when the answer did not fit (RFC 7766 section 5).
+// exchange sends a query over UDP, and repeats it over TCP if the reply is truncated (RFC 7766 section 5).
 func (c *client) exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort, timeout time.Duration) (*dns.Msg, error) {
 	reply, err := c.exchangeBy(ctx, "udp", question, server, timeout)
 	if err == nil && reply.Truncated {
@@ -255,7 +256,7 @@ func (c *client) exchangeBy(ctx context.Context, network string, question *dns.M
 	return reply, err
 }
 
-// sameQuestion guards against answers to somebody else. Servers may leave the question out of errors.
+// replyMatches reports whether a reply belongs to the query. An error reply may omit the question section.
 func sameQuestion(question, reply *dns.Msg) bool {
 	if !reply.Response || reply.Id != question.Id {
 		return false
@@ -268,7 +269,7 @@ func sameQuestion(question, reply *dns.Msg) bool {
 	return asked.Qtype == told.Qtype && dns.CanonicalName(asked.Name) == dns.CanonicalName(told.Name)
 }
 
-// plain reduces a network error to what stays the same from one attempt to the next.
+// stableError removes the details that vary between attempts, such as the local port, from a network error.
 func plain(err error) error {
 	var network net.Error
 	var number syscall.Errno
@@ -283,7 +284,8 @@ func plain(err error) error {
 	return err
 }
 
-// servers gives the fixed servers or those of resolv.conf.
+// loadServers returns the configured servers, or else the servers in resolv.conf. If that file becomes unreadable, it keeps the
+// previous ones.
 func (c *client) servers() (servers, error) {
 	if len(c.fixed) > 0 {
 		return servers{list: c.fixed, timeout: serverTimeout, attempts: serverAttempts}, nil
@@ -305,7 +307,7 @@ func (c *client) servers() (servers, error) {
 	return fresh, nil
 }
 
-// readResolvConf reads resolv.conf(5). A missing file, or one without a server, means the local host.
+// readResolvConf parses resolv.conf(5). If the file is missing or lists no server, the server is 127.0.0.1.
 func readResolvConf(path string) (servers, error) {
 	local := servers{list: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")}, timeout: serverTimeout, attempts: serverAttempts}
 	file, err := os.Open(path)
@@ -339,7 +341,7 @@ func readResolvConf(path string) (servers, error) {
 	return result, nil
 }
 
-// wire is the real network.
+// networkExchanger is the exchanger that uses real sockets.
 type wire struct{}
 
 func (wire) exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort, network string) (*dns.Msg, error) {
@@ -349,7 +351,7 @@ func (wire) exchange(ctx context.Context, question *dns.Msg, server netip.AddrPo
 		return nil, fmt.Errorf("connecting: %w", err)
 	}
 	defer conn.Close()
-	// The library honours the deadline of ctx, not its end: closing the connection ends the read.
+	// The DNS library honours the context's deadline, but not its cancellation. Close the connection to interrupt the read.
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	reply, _, err := transport.ExchangeWithConnContext(ctx, question, conn)

@@ -19,17 +19,17 @@ import (
 	"github.com/miekg/dns"
 )
 
-// zone is a DNS server on loopback, UDP and TCP on one port, that answers from text records.
+// fakeDNSServer serves records over UDP and TCP on one loopback port. Records are given in zone file syntax.
 type zone struct {
 	address  netip.AddrPort
 	mu       sync.Mutex
 	records  []dns.RR
-	rcode    map[string]int // by name: answer with this code
-	lame     map[string]bool
-	truncate map[string]bool // by name: UDP answers are empty and truncated
+	rcode    map[string]int  // response codes to return, by name
+	lame     map[string]bool // names whose CNAME is returned without the records of its target
+	truncate map[string]bool // names whose UDP replies are empty and marked as truncated
 	noEDNS   bool
 	silent   atomic.Bool
-	tcp, udp atomic.Int32
+	tcp, udp atomic.Int32 // number of queries received
 }
 
 func newZone(t *testing.T, records ...string) *zone {
@@ -45,7 +45,7 @@ func newZone(t *testing.T, records ...string) *zone {
 		server.NotifyStartedFunc = func() { close(started) }
 		running.Go(func() { _ = server.ActivateAndServe() })
 		<-started
-		// Cleanups run last in, first out: running.Wait comes when both were told to end.
+		// Cleanups run in reverse order, so both servers are shut down before running.Wait.
 		t.Cleanup(func() { _ = server.Shutdown() })
 	}
 	return z
@@ -84,14 +84,14 @@ func (z *zone) set(t *testing.T, records ...string) {
 	z.records = parsed
 }
 
-// with changes how the server behaves.
+// configure calls change under the server's lock.
 func (z *zone) with(change func(z *zone)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	change(z)
 }
 
-// ServeDNS follows CNAMEs as a resolver does, except at names that are lame.
+// ServeDNS follows CNAMEs like a recursive resolver, except for the names in stopAtCNAME.
 func (z *zone) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	if z.silent.Load() {
 		return
@@ -220,7 +220,7 @@ func TestLookup(t *testing.T) {
 		})
 	}
 	if z.tcp.Load() == 0 {
-		t.Error("a truncated answer must be asked for by TCP")
+		t.Error("a query with a truncated reply must be repeated over TCP")
 	}
 }
 
@@ -247,10 +247,10 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 		t.Errorf("got %v", got.v4)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(50*time.Millisecond, cancel) // most likely while the question is out
+	time.AfterFunc(50*time.Millisecond, cancel) // most likely while the query is waiting for a reply
 	c = newClient(Config{Servers: []netip.AddrPort{dead.address}})
 	if got := c.lookup(ctx, "a.test"); !errors.Is(got.v4.err, context.Canceled) {
-		t.Errorf("the end of the context must end the question, got %v", got.v4)
+		t.Errorf("cancelling the context must abort the query, got %v", got.v4)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestAServerWithoutEDNS(t *testing.T) {
 	}
 }
 
-// forger answers another question than the one asked.
+// mismatchingExchanger replies with the correct message ID, but for a different name.
 type forger struct{}
 
 func (forger) exchange(_ context.Context, question *dns.Msg, _ netip.AddrPort, _ string) (*dns.Msg, error) {
@@ -282,6 +282,7 @@ func TestAForeignAnswerIsRefused(t *testing.T) {
 	}
 }
 
+// Error messages must not contain varying details such as the local port, or each retry would look like a new failure.
 func TestErrorsAreTheSameEachTime(t *testing.T) {
 	listener, packets := listenBoth(t)
 	address := netip.MustParseAddrPort(listener.Addr().String())
@@ -336,6 +337,7 @@ func TestServersOfResolvConfAreKeptWhenItCannotBeRead(t *testing.T) {
 	if _, err := c.servers(); err != nil {
 		t.Fatal(err)
 	}
+	// Expire the cache, and make the file unreadable by replacing it with a directory.
 	c.cached.read = time.Time{}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
@@ -365,6 +367,7 @@ func TestRunAgainstARealServer(t *testing.T) {
 	}
 }
 
+// awaitResolutions waits until the resolver has the wanted results, each written as "NAME ADDRESS...".
 func until(t *testing.T, r *Resolver, want ...string) {
 	t.Helper()
 	deadline := time.After(10 * time.Second)
@@ -377,7 +380,7 @@ func until(t *testing.T, r *Resolver, want ...string) {
 	}
 }
 
-// FuzzFollow feeds whatever a server may send to the walk along a chain.
+// FuzzFollow passes arbitrary DNS replies to followCNAMEs.
 func FuzzFollow(f *testing.F) {
 	seed := func(records ...string) {
 		reply := new(dns.Msg).SetQuestion("a.test.", dns.TypeA)
@@ -407,7 +410,7 @@ func FuzzFollow(f *testing.F) {
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 			_, addresses, _, err := follow(reply, "a.test.", qtype, map[string]bool{})
 			if err != nil && len(addresses) > 0 {
-				t.Error("an error comes without addresses")
+				t.Error("got both an error and addresses")
 			}
 			for _, a := range addresses {
 				if !a.IsValid() {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// FuzzResolvConf: any resolv.conf gives servers to ask within bounds, or an error.
+// For any file content, readResolvConf must either return an error, or valid servers with a timeout and attempt count within its limits.
 func FuzzResolvConf(f *testing.F) {
 	for _, text := range []string{
 		"nameserver 10.0.0.53\noptions timeout:3 attempts:4\n", "nameserver fe80::1%eth0\nnameserver not-an-address\n",

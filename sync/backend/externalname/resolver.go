@@ -1,7 +1,7 @@
-// Package externalname resolves the names of ExternalName Services. It asks for A and AAAA records, asks again when the TTL is over, and keeps
-// the last good answer if an attempt fails. gateway/compose decides which addresses may be used.
+// Package externalname resolves the names of ExternalName Services. It looks up A and AAAA records, refreshes them when the TTL
+// expires, and keeps the last good addresses if a lookup fails. gateway/compose decides which of the addresses may be used.
 //
-// daemon runs the resolver. The loop calls Want after a build, and puts Resolutions into the next snapshot.
+// The daemon calls Want each time it has built the routing model, and passes Resolutions as input to the next build.
 package externalname
 
 import (
@@ -23,7 +23,7 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Bounds of the resolver; a zero in Config means these.
+// Defaults for the zero fields of Config.
 const (
 	defaultMinTTL      = time.Second
 	defaultMaxTTL      = 5 * time.Minute
@@ -31,18 +31,18 @@ const (
 	defaultMaxRetry    = time.Minute
 	defaultConcurrency = 8
 
-	// maxAddresses caps one answer. The lowest addresses stay.
+	// maxAddresses limits the addresses of one name. The numerically lowest are kept.
 	maxAddresses = 256
 )
 
-// Config says how to resolve. The zero value works: it asks the servers of /etc/resolv.conf.
+// Config configures a Resolver. The zero value uses the servers in /etc/resolv.conf.
 type Config struct {
-	// Servers are asked in this order. Empty means those of ResolvConf, which is read again when it changes.
+	// Servers are tried in this order. If it is empty, the servers come from ResolvConf, and changes of that file are picked up.
 	Servers []netip.AddrPort
 	// ResolvConf is the path of the resolver configuration (resolv.conf(5)); "" means /etc/resolv.conf.
 	// Its nameserver, timeout and attempts are honoured. Search domains are not: spec.externalName is a full name.
 	ResolvConf string
-	// MinTTL and MaxTTL clamp the time to the next question after a good answer; 0 means 1 s and 5 min.
+	// MinTTL and MaxTTL clamp the time until a successful lookup is repeated. The defaults are 1 s and 5 min.
 	MinTTL, MaxTTL time.Duration
 	// MinRetry and MaxRetry bound the exponential back-off after a failure or a negative answer;
 	// 0 means 1 s and 1 min.
@@ -53,42 +53,43 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Resolver answers the wanted names. Its methods may be called from any goroutine.
+// Resolver keeps a set of DNS names resolved in the background. It is safe for concurrent use.
 type Resolver struct {
 	config Config
 	log    *slog.Logger
 	lookup func(ctx context.Context, name string) answer
 
-	changed   chan struct{} // capacity 1: a signal, not a queue
-	wake      chan struct{} // capacity 1: the newest wanted set counts
+	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
+	wake      chan struct{} // tells Run that wanted has changed; capacity 1
 	published atomic.Pointer[[]*snapshot.Resolution]
 
 	mu     sync.Mutex // guards wanted
 	wanted []string
 }
 
-// answer is what one attempt found out about one name, a family at a time.
+// lookupResult is the outcome of one lookup of a name.
 type answer struct {
 	v4, v6 family
 }
 
-// family is the answer for A or for AAAA. err is nil for a usable answer, which may be empty (NODATA).
+// familyResult is the outcome of either the A or the AAAA query. If the name has no such records (NODATA), addresses is empty and err
+// is nil.
 type family struct {
 	addresses []netip.Addr
 	ttl       time.Duration
 	err       error
 }
 
-// state is what the owner goroutine knows of one wanted name.
+// nameState tracks one wanted name. Only the goroutine of Run accesses it.
 type state struct {
-	v4, v6     []netip.Addr // last good answers
+	v4, v6     []netip.Addr // last good addresses
 	resolution *snapshot.Resolution
-	due        time.Time
-	failures   int
+	due        time.Time // time of the next lookup
+	failures   int       // consecutive failures, for the backoff
 	running    bool
 }
 
-// New makes a Resolver; it asks nothing before Run.
+// New returns a Resolver. It sends no queries until Run is called.
 func New(config Config) *Resolver {
 	config.MinTTL = orDefault(config.MinTTL, defaultMinTTL)
 	config.MaxTTL = max(orDefault(config.MaxTTL, defaultMaxTTL), config.MinTTL)
@@ -123,8 +124,8 @@ func orDefault(d, otherwise time.Duration) time.Duration {
 	return d
 }
 
-// Want sets the names to keep resolved, replacing the previous set. It never blocks. Names are spelled as in
-// spec.externalName; a trailing dot is fine, and an IP literal is answered by itself.
+// Want replaces the set of names to keep resolved. It never blocks. Names are written as in spec.externalName. A trailing dot is
+// allowed, and an IP address resolves to itself.
 func (r *Resolver) Want(names []string) {
 	sorted := slices.Compact(slices.Sorted(slices.Values(names)))
 	r.mu.Lock()
@@ -136,15 +137,14 @@ func (r *Resolver) Want(names []string) {
 	}
 }
 
-// Changed gets a value after Resolutions began to answer something else: the set of addresses of a name, or
-// whether and why it does not resolve.
+// Changed receives a value when the result of Resolutions has changed, for example in the addresses or the error of a name.
 func (r *Resolver) Changed() <-chan struct{} { return r.changed }
 
-// Resolutions are the answers so far, sorted by name. A name that was not yet asked is missing. An
-// answer that did not change keeps its pointer. The caller must not change the slice.
+// Resolutions returns the current results, sorted by name. Names whose first lookup has not finished are omitted. An unchanged result
+// keeps its pointer. The caller must not modify the slice.
 func (r *Resolver) Resolutions() []*snapshot.Resolution { return *r.published.Load() }
 
-// result is one finished lookup on its way to the owner goroutine.
+// completedLookup carries a result from a lookup goroutine to Run.
 type result struct {
 	name   string
 	answer answer
@@ -175,7 +175,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 		if running < r.config.Concurrency {
 			resetTo(timer, states)
 		} else {
-			timer.Stop() // with no free slot, a result must come first
+			timer.Stop() // no lookup can start until a running one finishes
 		}
 		select {
 		case <-ctx.Done():
@@ -193,7 +193,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 	}
 }
 
-// adopt makes the states those of the wanted names.
+// syncWantedNames adds states for newly wanted names, and removes the states of names that are no longer wanted.
 func (r *Resolver) adopt(states map[string]*state) {
 	r.mu.Lock()
 	wanted := r.wanted
@@ -211,7 +211,7 @@ func (r *Resolver) adopt(states map[string]*state) {
 	r.publish(states)
 }
 
-// startDue starts at most free lookups of names that are due, the longest overdue first, and returns how many.
+// startDueLookups starts up to freeSlots lookups, the most overdue first. It returns the number that it has started.
 func (r *Resolver) startDue(states map[string]*state, free int, start func(name string)) int {
 	now := time.Now()
 	var due []string
@@ -234,7 +234,7 @@ func (r *Resolver) startDue(states map[string]*state, free int, start func(name 
 	return len(due)
 }
 
-// resetTo sets the timer to the next name that becomes due, and stops it when there is none.
+// scheduleNextLookup sets the timer to the earliest due time, or stops it if no lookup is waiting.
 func resetTo(timer *time.Timer, states map[string]*state) {
 	next := time.Time{}
 	for _, s := range states {
@@ -249,7 +249,7 @@ func resetTo(timer *time.Timer, states map[string]*state) {
 	timer.Reset(max(time.Until(next), 0))
 }
 
-// absorb takes an answer in: each family on its own keeps its last good answer when its attempt failed.
+// recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
 func (r *Resolver) absorb(s *state, found result) {
 	s.running = false
 	v4 := found.answer.v4
@@ -274,8 +274,8 @@ func (r *Resolver) absorb(s *state, found result) {
 	}
 }
 
-// judge says whether an attempt as a whole failed, and how long to wait for the next one. One family with
-// addresses is a success: many servers fail on AAAA for names that have none.
+// evaluateLookup updates the failure count, and returns the delay until the next lookup. It returns an error unless at least one
+// address family has addresses. One is enough, because many servers fail AAAA queries for names that have no such records.
 func (r *Resolver) judge(s *state, v4, v6 family) (time.Duration, error) {
 	var ttls []time.Duration
 	for _, f := range []family{v4, v6} {
@@ -307,7 +307,7 @@ func (r *Resolver) tell(before, after *snapshot.Resolution) {
 	}
 }
 
-// publish makes the states readable, and signals when they say something new.
+// publish updates the result of Resolutions, and signals Changed if it differs.
 func (r *Resolver) publish(states map[string]*state) {
 	list := make([]*snapshot.Resolution, 0, len(states))
 	for _, s := range states {
@@ -322,7 +322,7 @@ func (r *Resolver) publish(states map[string]*state) {
 	wakeup.Send(r.changed)
 }
 
-// merge joins both families, sorted, without duplicates, at most maxAddresses.
+// mergeAddresses returns the sorted, unique addresses of both families, up to maxAddresses.
 func merge(v4, v6 []netip.Addr) []netip.Addr {
 	all := slices.Concat(v4, v6)
 	slices.SortFunc(all, netip.Addr.Compare)
@@ -347,8 +347,8 @@ func ParseServer(s string) (netip.AddrPort, error) {
 	return server, nil
 }
 
-// fqdn checks a name and gives its absolute form for a question (RFC 1035 section 3.1). Underscores are let
-// through, as the DNS does and Kubernetes does not.
+// fqdn validates a name, and returns it with a trailing dot (RFC 1035 section 3.1). It accepts underscores, which DNS allows although
+// Kubernetes does not.
 func fqdn(name string) (string, error) {
 	bare := strings.TrimSuffix(name, ".")
 	if bare == "" {

@@ -17,7 +17,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// names answers lookups.
+// fakeLookups replaces DNS in these tests. Set defines the result for a name, Slow delays all lookups, and Times returns when a name
+// was looked up. script.After advances the fake clock.
 type names = script.Script[string, answer]
 
 func found(ttl time.Duration, addresses ...string) family {
@@ -32,7 +33,7 @@ func failed(text string) answer {
 	return answer{family{err: errors.New(text)}, family{err: errors.New(text)}}
 }
 
-// inBubble runs a resolver over a script on a fake clock.
+// withRunningResolver calls test while a Resolver runs with fake lookups and the fake clock of synctest.
 func inBubble(t *testing.T, config Config, test func(r *Resolver, s *names)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -43,6 +44,7 @@ func inBubble(t *testing.T, config Config, test func(r *Resolver, s *names)) {
 	})
 }
 
+// consumeChange reports whether the resolver has signalled a change, and clears the signal.
 func changes(r *Resolver) bool {
 	select {
 	case <-r.Changed():
@@ -52,6 +54,7 @@ func changes(r *Resolver) bool {
 	}
 }
 
+// formatResolutions formats each resolution as "NAME ADDRESS... [err=MESSAGE]".
 func text(resolutions []*snapshot.Resolution) []string {
 	var lines []string
 	for _, r := range resolutions {
@@ -128,6 +131,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 		changes(r)
 		s.Set("a", failed("asking 10.0.0.53:53: no answer in time"))
 		script.After(200 * time.Second)
+		// Times of the lookups in seconds. The delay doubles after each failure, up to a minute.
 		want := []time.Duration{0, 1, 2, 4, 8, 16, 32, 64, 124, 184}
 		for i := range want {
 			want[i] *= time.Second
@@ -136,7 +140,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 			t.Errorf("asked at %v, want %v", got, want)
 		}
 		if !changes(r) {
-			t.Error("that a name stopped resolving is a change: the Service gets a Problem")
+			t.Error("a failure must signal a change, so that it is reported for the Service")
 		}
 		expect(t, r, "a 10.0.0.1 fd00::1 err=asking 10.0.0.53:53: no answer in time")
 		s.Set("a", answer{v4: found(time.Second, "10.0.0.1"), v6: found(time.Second, "fd00::1")})
@@ -152,6 +156,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 	})
 }
 
+// A failed AAAA query keeps the previous IPv6 address, and an empty reply removes it. If both replies are empty, the lookup has failed.
 func TestFamiliesFailOnTheirOwn(t *testing.T) {
 	inBubble(t, Config{}, func(r *Resolver, s *names) {
 		s.Set("a", answer{v4: found(time.Second, "10.0.0.1"), v6: found(time.Second, "fd00::1")})

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// delayLimit is how long a check may wait for the share of its namespace before that is reported.
+	// Each namespace may use only a share of the slots for concurrent health checks. If one of its checks waits longer than
+	// delayReportThreshold for a slot, the namespace is reported as delayed.
 	delayLimit = 10 * time.Second
-	// delayMemory keeps the report from coming and going with each round of checks.
+	// delayReportDuration is how long a namespace stays reported, so that the report does not flap with each round of checks.
 	delayMemory = 5 * time.Minute
 )
 
-// Delayed lists the namespaces whose checks were recently late because they need more than their share, sorted. The caller
-// must not change the slice.
+// Delayed returns the sorted namespaces whose health checks were recently late because they need more than their share of slots. The
+// caller must not modify the slice.
 func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 
-// publishDelayed updates Delayed, and signals if it has changed.
+// publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
 func (w *scheduler) publishDelayed(now time.Time) {
 	for name, t := range w.tenants {
 		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayLimit {
