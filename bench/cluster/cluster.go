@@ -69,8 +69,8 @@ type Config struct {
 	// Binary is the path of bin/testcluster, and Flags holds additional arguments for it.
 	Binary string
 	Flags  []string
-	// Rank is the API server's CPU priority. Use stage.Elsewhere if it should not disturb the measurement, as if it ran on another
-	// machine. Use the default, stage.Beside, if the API server is part of the measured path.
+	// Priority is the API server's CPU priority. Use stage.IdlePriority if it should not disturb the measurement, as if it ran on another
+	// machine. Use the default, stage.NormalPriority, if the API server is part of the measured path.
 	Rank stage.Rank
 }
 

@@ -31,7 +31,7 @@ const (
 )
 
 // These CPU priorities imitate the systemd units. headgate-proxy.service has Nice=-10, and `headgate proxy start` gives nginx the
-// session priority and time slice that stage.First stands for. headgate.service has the normal priority.
+// session priority and time slice that stage.HighPriority stands for. headgate.service has the normal priority.
 const (
 	proxyRank  = stage.First
 	daemonRank = stage.Beside
