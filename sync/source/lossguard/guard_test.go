@@ -16,7 +16,7 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// fakeSource is a source that the test edits.
+// fakeSource is a source of snapshots whose objects and connection health the test controls.
 type fakeSource struct {
 	changed chan struct{}
 
@@ -41,7 +41,7 @@ func (s *fakeSource) Signs() Signs {
 	return s.signs
 }
 
-// Relist reads everything again, which works.
+// Relist simulates a successful fresh listing.
 func (s *fakeSource) Relist() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,6 +49,7 @@ func (s *fakeSource) Relist() {
 	s.signs.Listed = time.Now()
 }
 
+// edit changes the source, signals the change, and waits until the guard has reacted.
 func (s *fakeSource) edit(f func()) {
 	s.mu.Lock()
 	f()
@@ -57,7 +58,8 @@ func (s *fakeSource) edit(f func()) {
 	synctest.Wait()
 }
 
-// inBubble runs a guard over a source of 40 routes on a fake clock.
+// withGuard runs a test on a fake clock, with a running guard whose source has 40 apps. Each app has one route, one Service and two
+// endpoints. The guard "holds" a suspicious mass deletion by continuing to serve the deleted objects.
 func inBubble(t *testing.T, config Config, test func(g *Guard, s *fakeSource, c *cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -77,6 +79,7 @@ func inBubble(t *testing.T, config Config, test func(g *Guard, s *fakeSource, c 
 	})
 }
 
+// servedRoutes returns the number of Ingresses that the guard serves, or -1 if it has no complete snapshot.
 func routes(t *testing.T, g *Guard) int {
 	t.Helper()
 	s, complete := g.Snapshot()
@@ -86,6 +89,7 @@ func routes(t *testing.T, g *Guard) int {
 	return len(s.Ingresses)
 }
 
+// takeSignal consumes the guard's pending change signal, and reports whether there was one.
 func signalled(g *Guard) bool {
 	select {
 	case <-g.Changed():
@@ -96,10 +100,11 @@ func signalled(g *Guard) bool {
 }
 
 func after(d time.Duration) {
-	time.Sleep(d) // in a bubble: no time at all
+	time.Sleep(d) // Under synctest, this takes no real time.
 	synctest.Wait()
 }
 
+// 30 of 40 apps vanish during a connection fault. After 30 s without faults, the guard must request one relist, which confirms the loss.
 func TestGuardAsksAgainAndLetsGo(t *testing.T) {
 	var logged bytes.Buffer
 	inBubble(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(g *Guard, s *fakeSource, c *cluster) {
@@ -117,18 +122,18 @@ func TestGuardAsksAgainAndLetsGo(t *testing.T) {
 		}
 		after(20 * time.Second)
 		if s.relists != 0 {
-			t.Error("it asks again before it is calm")
+			t.Error("the guard relists before the connection is stable")
 		}
 		if got := g.Condition().Age; got < 20*time.Second || got > 21*time.Second {
 			t.Errorf("age %s", got)
 		}
 		after(15 * time.Second)
 		if s.relists != 1 || !signalled(g) || routes(t, g) != 10 {
-			t.Errorf("%d readings, %d routes", s.relists, routes(t, g))
+			t.Errorf("%d relists, %d routes", s.relists, routes(t, g))
 		}
 		after(time.Hour)
 		if s.relists != 1 || signalled(g) {
-			t.Error("it asks although nothing is held")
+			t.Error("the guard relists or signals although nothing is held")
 		}
 	})
 	for _, want := range []string{
@@ -148,7 +153,7 @@ func TestGuardSeesTroubleAfterTheLoss(t *testing.T) {
 		c.remove(0, 40)
 		s.edit(func() { s.snap = c.snapshot() })
 		if got := routes(t, g); got != 0 {
-			t.Fatalf("a loss in good order is held: %d", got)
+			t.Fatalf("%d routes are held although the connection is healthy", got)
 		}
 		signalled(g)
 		s.mu.Lock()
@@ -182,6 +187,7 @@ func TestGuardAccepts(t *testing.T) {
 	})
 }
 
+// The first run saves its counts. A later run that starts with an empty snapshot of the same source must withhold it for ten minutes.
 func TestGuardRemembersOverARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lossguard.json")
 	run := func(identity string, test func(g *Guard, s *fakeSource, c *cluster)) {
@@ -198,7 +204,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 			s.signs.Trouble, s.signs.What = time.Now(), "the start"
 		})
 	}
-	run("b", func(g *Guard, s *fakeSource, _ *cluster) { // another source: nothing is known of it
+	run("b", func(g *Guard, s *fakeSource, _ *cluster) { // The saved counts do not apply to another source.
 		emptied(s)
 		if got := routes(t, g); got != 0 {
 			t.Errorf("%d routes", got)
@@ -210,7 +216,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	run("a", func(g *Guard, s *fakeSource, _ *cluster) {
 		emptied(s)
 		if got := routes(t, g); got != -1 {
-			t.Fatalf("an empty answer at the start is believed: %d routes", got)
+			t.Fatalf("an empty first snapshot is served: %d routes", got)
 		}
 		if got := g.Condition(); !got.Withheld || got.Held().Routes != 40 {
 			t.Errorf("condition %+v", got)
@@ -227,7 +233,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	run("a", func(g *Guard, s *fakeSource, _ *cluster) { // damaged: told, and nothing is known
+	run("a", func(g *Guard, s *fakeSource, _ *cluster) { // A damaged file is ignored.
 		emptied(s)
 		if got := routes(t, g); got != 0 {
 			t.Errorf("%d routes", got)
@@ -253,7 +259,7 @@ func TestAge(t *testing.T) {
 			t.Errorf("after an hour: %+v", got)
 		}
 		if got := routes(t, g); got != 40 {
-			t.Errorf("what is too old is served on, got %d routes", got)
+			t.Errorf("a stale state must still be served, got %d routes", got)
 		}
 		s.edit(func() { s.signs.Healthy = true })
 		after(2 * time.Second)
@@ -277,25 +283,24 @@ func TestNothingIsCompleteBeforeTheSourceIs(t *testing.T) {
 	})
 }
 
-// TestGuardTakesOtherLimits: a loss that was believed is held by stricter limits, and what is held goes when it may be held no
-// longer.
+// A loss of 10 apps passes under lenient limits. After SetLimits makes them stricter, a second loss of that size must be held.
 func TestGuardTakesOtherLimits(t *testing.T) {
 	inBubble(t, Config{Limits: Limits{Minimum: 1000}}, func(g *Guard, s *fakeSource, c *cluster) {
 		before := routes(t, g)
 		c.remove(0, 10)
 		s.edit(func() { s.snap, s.signs.Healthy = c.snapshot(), false })
 		if got := routes(t, g); got != before-10 {
-			t.Fatalf("%d routes of %d: a loss below the minimum", got, before)
+			t.Fatalf("%d routes of %d: a loss below the minimum must not be held", got, before)
 		}
 		signalled(g)
 		g.SetLimits(Limits{Minimum: 5, Share: 1, Hold: time.Minute}, time.Hour)
 		if !signalled(g) || g.Condition().MaxAge != time.Hour {
-			t.Errorf("nobody is told, or %+v", g.Condition())
+			t.Errorf("SetLimits must signal a change and set MaxAge: %+v", g.Condition())
 		}
 		c.remove(10, 20)
 		s.edit(func() { s.snap = c.snapshot() })
 		if got := routes(t, g); got <= before-20 {
-			t.Errorf("%d routes of %d: the loss is believed", got, before)
+			t.Errorf("%d routes of %d: the loss is not held", got, before)
 		}
 	})
 }

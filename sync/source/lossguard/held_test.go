@@ -6,9 +6,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Held endpoints are of no use without the nodes that they are reached through.
+// After a mass deletion during a connection fault, the filter holds (keeps serving) the deleted objects. Losing only the Nodes must
+// not start such a hold. But a hold must include the Nodes, because the held endpoints are reached through them.
 func TestOptionalKindsAreHeldWithTheRestButCauseNoHold(t *testing.T) {
-	s := newScene(t, 40)
+	s := newScene(t, 40) // 40 Ingresses with their Services and endpoints, but no Nodes
 	full := s.snapshot()
 	for i := range 40 {
 		full.Nodes = append(full.Nodes, &snapshot.Node{Meta: snapshot.Meta{Key: key(i)}})

@@ -9,6 +9,8 @@ import (
 	"headgate/internal/sorted"
 )
 
+// snapshotWithOnePod returns a snapshot with a single endpoint. It is ready only for the Service "web", so that replacing that Service
+// with another counts as losing all endpoints.
 func listingOfOnePod(namespace, service, pod, address string) *snapshot.Snapshot {
 	key := snapshot.Key{Namespace: namespace, Name: service}
 	at := netip.MustParseAddrPort(address)
@@ -18,6 +20,8 @@ func listingOfOnePod(namespace, service, pod, address string) *snapshot.Snapshot
 	})}
 }
 
+// The endpoint of shop/web vanishes while the connection is unhealthy, so the filter would normally hold it, that is, keep serving it.
+// It must not do so if the endpoint's IP address and port now belong to a different pod.
 func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
 	shop := listingOfOnePod("shop", "web", "web-0", "10.244.1.2:8080")
 	for name, c := range map[string]struct {
@@ -32,7 +36,8 @@ func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
 		now := time.Unix(1e9, 0)
 		filter := NewFilter(Limits{Minimum: 1}, Sizes{})
 		filter.Pass(now, shop, Signs{Healthy: true})
-		for step, listing := range []*snapshot.Snapshot{c.listing, {}} { // the other pod goes away again
+		// In the second step the other pod disappears too, which must not change the result.
+		for step, listing := range []*snapshot.Snapshot{c.listing, {}} {
 			served := filter.Pass(now, listing, Signs{})
 			slice := served.EndpointSlices.Find(snapshot.Key{Namespace: "shop", Name: "web"}.SortKey())
 			if got := endpoints(slice); got != c.wantHeld {

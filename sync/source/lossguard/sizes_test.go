@@ -2,9 +2,10 @@ package lossguard
 
 import "testing"
 
-// The configured class is served without its IngressClass, so the guard must still protect the Ingresses of that class.
+// headgate serves the Ingress class in its configuration even if no IngressClass object exists. So the loss guard must count those
+// Ingresses, and keep serving them if they all vanish during a connection fault.
 func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
-	s := newScene(t, 40)
+	s := newScene(t, 40) // 40 Ingresses of the class "ours"
 	clear(s.classes)
 	s.pass()
 	for _, step := range []struct {

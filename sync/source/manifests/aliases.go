@@ -6,17 +6,18 @@ import (
 	yaml "go.yaml.in/yaml/v3"
 )
 
-// maxAliasGrowth is how many times its own size the aliases of a file may add, so that many small files cannot fill the memory either.
-// The YAML libraries have the same limit for the number of values.
+// maxAliasGrowth protects against YAML alias bombs. Expanding a file's aliases may add at most this many times the file's size, so
+// that even many small files cannot exhaust the memory. The YAML libraries apply the same ratio to the number of values.
 const maxAliasGrowth = 100
 
-// aliasRoom is how many bytes the aliases of a file of that size may add.
+// aliasBudgetFor returns how many bytes alias expansion may add to a file of the given size.
 func aliasRoom(size int) int {
 	const always = 64 << 10
 	return max(0, min(maxFileBytes-size, always+maxAliasGrowth*size))
 }
 
-// admitAliases checks the limits of size for a document as it will be when its aliases and merge keys are resolved.
+// checkAliasExpansion checks that a document stays within the size limits when its aliases and merge keys are expanded, and deducts
+// the growth from the file's budget.
 func (y *yamlReader) admitAliases(root *yaml.Node, p part) *syntaxError {
 	_, added := anchorSizes{}.measure(root)
 	switch line := p.before + root.Line; {
@@ -33,8 +34,8 @@ func (y *yamlReader) admitAliases(root *yaml.Node, p part) *syntaxError {
 // anchorSizes holds the resolved size of each node that has an anchor.
 type anchorSizes map[*yaml.Node]int
 
-// measure returns about how many bytes a node has when it is resolved, and how many of them come from aliases. It visits each node
-// once, and stops counting above the limit. An alias within its own anchor counts nothing: the library refuses it.
+// measure estimates the expanded size of a node in bytes, and how much of it comes from aliases. It visits each node once, and caps
+// both sums just above the limit. An alias inside its own anchor counts as 0; the YAML library rejects it later.
 func (sizes anchorSizes) measure(node *yaml.Node) (size, added int) {
 	const punctuation, tooMuch = 3, maxObjectBytes + 1
 	if node.Kind == yaml.AliasNode {

@@ -2,7 +2,8 @@ package manifests
 
 import "headgate/gateway/snapshot"
 
-// Decode reads the objects of one text, such as the output of kubectl get. name stands in messages. What is wrong is in the Faults.
+// Decode parses YAML or JSON manifests, such as the output of `kubectl get`, into a snapshot. Errors are returned in the snapshot's
+// Faults, which use name as the file name. If an object appears twice, the first definition wins.
 func Decode(name string, content []byte) *snapshot.Snapshot {
 	r := parse(name, content)
 	s := &snapshot.Snapshot{Faults: r.faults}

@@ -18,18 +18,18 @@ import (
 	"headgate/internal/textfile"
 )
 
-// document is one value of a file, as JSON, with the tree that knows its lines.
+// document is one YAML document or JSON value of a manifest file, converted to JSON. Its YAML tree provides line numbers for errors.
 type document struct {
-	line int // of its first key, counted from 1
+	line int // the line of its first key, counted from 1
 	json []byte
 	node *yaml.Node // nil when only the line of the document is known
-	base int        // lines before node's text
-	// salvaged is set for a document that does not parse. json is a guess then, or nil, and must never be served.
+	base int        // added to node's line numbers to get lines of the file
+	// salvaged is true for a document with a syntax error. json is then a best-effort repair, or nil, and must never be served.
 	salvaged bool
-	text     []byte // of a salvaged document, as the file has it
+	text     []byte // the original text of a salvaged document
 }
 
-// syntaxError is a text that is neither YAML nor JSON.
+// syntaxError describes why a file cannot be parsed.
 type syntaxError struct {
 	line int
 	text string
@@ -37,9 +37,9 @@ type syntaxError struct {
 
 func (e *syntaxError) Error() string { return e.text }
 
-// documents takes the file of that name apart. An error is always a *syntaxError, the first one: then nothing of the file may be served,
-// since a mistake in one document may swallow the marker of the next. The list then has the documents that parse, and what can be
-// salvaged of the others.
+// parseDocuments splits a YAML or JSON file into documents. The error, if any, is the first *syntaxError. In that case nothing in the
+// file may be served, because a mistake in one document can swallow the separator of the next. The result then still has the valid
+// documents, and salvaged versions of the others.
 func documents(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content)
 	var first, notJSON *syntaxError
@@ -67,12 +67,12 @@ func documents(name string, content []byte) ([]document, error) {
 	case first == nil:
 		return list, nil
 	case notJSON != nil && meantAsJSON(name, content):
-		return list, notJSON // JSON's parser knows the better line
+		return list, notJSON // The JSON parser gives the more precise line.
 	}
 	return list, first
 }
 
-// looksLikeJSON is true for an object whose first key is quoted; a flow mapping of YAML may begin so, too.
+// looksLikeJSON reports whether the content starts with an object whose first key is quoted. A YAML flow mapping can start that way too.
 func looksLikeJSON(content []byte) bool {
 	inner, ok := bytes.CutPrefix(bytes.TrimSpace(content), []byte("{"))
 	return ok && bytes.HasPrefix(bytes.TrimSpace(inner), []byte(`"`))
@@ -83,16 +83,16 @@ func meantAsJSON(name string, content []byte) bool {
 	return filepath.Ext(name) == ".json" || len(split(content)) == 1 && !onlyYAML.Match(content)
 }
 
-// onlyYAML is a key without quotes, or a comment, at the start of a line: in YAML only.
+// onlyYAML matches syntax that JSON lacks: an unquoted key or a comment at the start of a line.
 var onlyYAML = regexp.MustCompile(`(?m)^\s*(?:[A-Za-z][\w./-]*\s*:|#)`)
 
-// part is the text between two markers, and the number of lines before it.
+// rawDocument is the unparsed text between two document markers.
 type part struct {
 	text   []byte
 	before int
 }
 
-// lines cuts where the YAML libraries do: also after NEL, LS and PS (YAML 1.1 section 5.4).
+// lines splits text at the same line breaks as the YAML libraries, which include NEL, LS and PS (YAML 1.1 section 5.4).
 func lines(text []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		start := 0
@@ -113,12 +113,12 @@ func lines(text []byte) iter.Seq[[]byte] {
 }
 
 var (
-	// marker begins or ends a document (YAML 1.2 section 9.1.2): at the start of a line it is never content.
+	// documentMarker matches "---" or "...". At the start of a line, these are never content (YAML 1.2 section 9.1.2).
 	marker           = regexp.MustCompile(`^(?:---|\.\.\.)(?:[ \t\n\x{85}\x{2028}\x{2029}]|$)`)
 	versionDirective = regexp.MustCompile(`^%YAML 1\.\d\s*$`)
 )
 
-// split cuts at the markers.
+// splitDocuments splits a file at its document markers.
 func split(content []byte) []part {
 	var parts []part
 	var text []byte
@@ -127,10 +127,10 @@ func split(content []byte) []part {
 		switch {
 		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && marker.Match(raw):
 			parts = append(parts, part{text, before})
-			// What follows a marker on its line belongs to the new document.
+			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
 			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
 			before = line
-		case raw[0] == '%' && versionDirective.Match(raw): // of the next document
+		case raw[0] == '%' && versionDirective.Match(raw): // The directive belongs to the next document, so blank it out here.
 			text = append(text, '\n')
 		default:
 			text = append(text, raw...)
@@ -140,7 +140,7 @@ func split(content []byte) []part {
 	return append(parts, part{text, before})
 }
 
-// yamlReader reads the documents of one file, and counts what they have in common.
+// yamlReader parses the documents of one file, and tracks the resource limits that they share.
 type yamlReader struct {
 	aliasRoom   int // bytes that aliases may still add
 	salvageRoom int // bytes that may still be parsed to repair documents
@@ -150,7 +150,7 @@ func newYAMLReader(content []byte) *yamlReader {
 	return &yamlReader{aliasRoom: aliasRoom(len(content)), salvageRoom: salvageRoom}
 }
 
-// document gives nil for a part without content.
+// parseDocument parses one document. It returns nil, nil for an empty document.
 func (y *yamlReader) document(p part) (*document, *syntaxError) {
 	node, refused := y.tree(p)
 	if node == nil {
@@ -167,7 +167,8 @@ func (y *yamlReader) document(p part) (*document, *syntaxError) {
 	return &document{line: p.before + node.Line, json: raw, node: node, base: p.before}, nil
 }
 
-// tree parses a part without resolving its aliases, and makes sure that there is room to do so. It gives nil for a blank part.
+// parseTree parses a document without expanding its aliases, and checks that expanding them would stay within the limits. It returns
+// nil, nil for a blank document.
 func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 	if isBlank(p.text) {
 		return nil, nil
@@ -179,7 +180,7 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 	decoder := yaml.NewDecoder(bytes.NewReader(p.text))
 	err := decoder.Decode(&tree)
 	if err == nil {
-		// The libraries stop at the end of the first value, whatever follows it.
+		// The YAML libraries silently stop after the first value, so check that nothing follows it.
 		if err = decoder.Decode(new(yaml.Node)); err == nil {
 			return nil, &syntaxError{p.before + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
 		}
@@ -201,11 +202,11 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 	return tree.Content[0], nil
 }
 
-// noBreakSpace comes with text that is copied from a web page.
+// noBreakSpace often appears in text that was copied from a web page.
 const noBreakSpace = "\u00a0"
 
-// besideNoBreakSpace finds an unquoted key or value that begins or ends with one. To YAML it is a letter, so such a document may
-// parse, with all nesting lost or with another path than its author sees.
+// findNoBreakSpace finds an unquoted key or value that starts or ends with a non-breaking space. YAML treats that character as a
+// letter. So the document may parse, but lose its nesting or have different values than its author sees.
 func besideNoBreakSpace(node *yaml.Node) *yaml.Node {
 	for _, inner := range node.Content {
 		if inner.Style == 0 && strings.Trim(inner.Value, noBreakSpace) != inner.Value {

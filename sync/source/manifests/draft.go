@@ -11,23 +11,26 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// draft is what can be read of an object whose manifest has a mistake. It keeps closed what the manifest protects (snapshot.Meta.Draft).
+// draft is a best-effort reading of an invalid manifest. A draft is used to fail closed, not to route requests to backends.
+// For example, someone adds authentication to an Ingress but makes a typo. Serving the last good version would leave the paths
+// unprotected, so the draft is attached to that version (snapshot.Meta.Draft), and the paths that it protects reject requests.
 type draft struct {
 	*object
-	// text has no JSON unless reading that gives the draft again.
+	// text is saved across restarts. Its JSON is nil unless parsing it would produce this draft again.
 	text text
-	// unplaced is set if its namespace cannot be read.
+	// unknownNamespace is true if the manifest's namespace is invalid.
 	unplaced bool
-	// joined is what the snapshot has: base, the last good version, with the draft.
+	// base and joined cache the argument and the result of the last call to join.
 	base, joined snapshot.Object
-	// renamed is the draft under a name of its own, once that was needed.
+	// renamed is a copy under a unique name, made if another draft has the same name.
 	renamed *draft
 }
 
 // draftSet has the drafts of all files.
 type draftSet map[identity]*draft
 
-// add takes nil, too. An object has one draft: a further one that may protect something counts as another object.
+// add adds a draft, and ignores nil. An object can have only one draft. A second draft of an Ingress or route is added under another
+// name, so that its paths fail closed too.
 func (s draftSet) add(d *draft) {
 	switch {
 	case d == nil:
@@ -43,18 +46,18 @@ func (s draftSet) add(d *draft) {
 	}
 }
 
-// draftRole is what a mistake does to an object of a kind, beyond keeping its last good version.
+// draftRole says how a kind fails closed while its manifest is invalid.
 type draftRole uint8
 
 const (
-	harmless  draftRole = iota
-	protects            // the draft closes what it protects, also without a good version
-	restricts           // the draft narrows who may use the last good version
-	admits              // the last good version admits nobody: the edit may have removed somebody
-	closes              // the same for a policy: its routes are closed
-	grants              // the object is left out, for the same reason
-	encrypts            // the draft is served without a good version, or its Services would get plain text
-	targets             // the policy of another product closes what the draft or the last good version targets
+	harmless  draftRole = iota // The last good version is simply served.
+	protects                   // The draft's protected paths reject requests, even without a last good version.
+	restricts                  // The draft narrows who may use the last good version.
+	admits                     // The last good version authenticates nobody, because the edit may have removed a user.
+	closes                     // The routes that use the policy reject requests.
+	grants                     // The object is dropped, because the edit may have revoked a permission.
+	encrypts                   // Without a last good version the draft is used, so that backends get no plain text.
+	targets                    // Another product's policy applies to the targets of both versions.
 )
 
 func roleOf(kind string) draftRole {
@@ -72,7 +75,8 @@ func roleOf(kind string) draftRole {
 	case policyKind:
 		return encrypts
 	}
-	if strings.Contains(kind, ".") { // this spares each EndpointSlice the look-up
+	// The kinds of other products have a dot in their name. Checking that first avoids a lookup for every EndpointSlice.
+	if strings.Contains(kind, ".") {
 		if k, _ := snapshot.KindNamed(kind); k.Foreign() {
 			return targets
 		}
@@ -80,7 +84,7 @@ func roleOf(kind string) draftRole {
 	return harmless
 }
 
-// meanwhile is the end of the message about a mistake in an object with a last good version.
+// messageSuffix returns the end of the error message for an invalid object that has a last good version.
 func (r draftRole) meanwhile() string {
 	switch r {
 	case grants:
@@ -94,13 +98,13 @@ func (r draftRole) meanwhile() string {
 	}
 }
 
-// draftOf notes a document that cannot be read.
+// addDraft adds a draft for an invalid document, or one for each item if the document is a list.
 func (r *reading) draftOf(name string, d document) {
 	if items := itemsOf(d); items != nil {
 		for _, item := range items {
 			r.draftOf(name, item)
 			if n := len(r.drafts); n > 0 {
-				r.drafts[n-1].text.json = nil // by itself it may be a good object
+				r.drafts[n-1].text.json = nil // Do not save the item: outside its invalid list, it might parse as a valid object.
 			}
 		}
 		return
@@ -124,7 +128,7 @@ func (r *reading) draftOf(name string, d document) {
 	r.drafts = append(r.drafts, &draft{object: o, text: text{o.id, d.line, d.json}, unplaced: unplaced})
 }
 
-// readBroken takes drafts from the documents of a file that is not YAML. Nothing in it is served, also if it parses.
+// readBroken collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
 func (r *reading) readBroken(name string, documents []document) {
 	var rest reading
 	for _, d := range documents {
@@ -140,13 +144,14 @@ func (r *reading) readBroken(name string, documents []document) {
 	r.unserved = rest.objects
 }
 
-// draftsOver completes the drafts of a reading. before is the file's previous result, and served are its objects now.
+// mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.
 func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	drafts := r.drafts
 	known := map[identity]bool{}
 	for _, o := range r.objects[:len(r.texts)] {
 		known[o.id] = true
 	}
+	// A draft with an invalid namespace takes the namespace of an earlier object with the same kind and name.
 	for _, d := range drafts {
 		for i := 0; d.unplaced && i < len(before.objects); i++ {
 			if was := before.objects[i].id; was.kind == d.id.kind && was.key.Name == d.id.key.Name {
@@ -159,6 +164,7 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	for _, o := range served {
 		contents[o.id] = o.sum
 	}
+	// A valid document in a broken file becomes a draft if it differs from the served version.
 	for _, o := range r.unserved {
 		if role := roleOf(o.id.kind); role != harmless && !known[o.id] && contents[o.id].content != o.sum.content {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
@@ -168,13 +174,14 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 		}
 		known[o.id] = true
 	}
-	// What is not recognised any more may still be in the file.
+	// Keep an earlier draft if its object may still be in the file, although it can no longer be recognized.
 	for _, d := range before.drafts {
 		if !known[d.id] && r.mayStillHave(d.id) {
 			drafts = append(drafts, d)
 			known[d.id] = true
 		}
 	}
+	// An object that grants access and can no longer be found in the file gets a draft too, so that it fails closed.
 	for _, o := range served {
 		if role := roleOf(o.id.kind); !known[o.id] && (role == admits || role == closes || role == grants) {
 			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
@@ -183,7 +190,8 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	return drafts
 }
 
-// asDraftOf returns a second definition of an object as the draft of the first, or nil if they say the same. Either may be the newer one.
+// asDraftOf handles an object that is defined twice, where either definition may be the newer one. It returns o as a draft of the
+// first definition, or nil if both are equal or the kind needs no drafts.
 func (o *object) asDraftOf(first snapshot.Object) *draft {
 	bare := func(o snapshot.Object) snapshot.Object {
 		o = copyOfObject(o)
@@ -197,7 +205,8 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 	return o.duplicate
 }
 
-// join returns what the snapshot has of the object, or nil. base is its last good version, or nil. The pointer stays while both do.
+// join combines the draft with the last good version base, which may be nil. It returns the object for the snapshot, or nil for none.
+// The same base gives the same pointer, so that the object does not look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
 	switch role := roleOf(d.id.kind); {
 	case role == grants, base == nil && role != protects && role != encrypts && role != targets:

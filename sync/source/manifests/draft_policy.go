@@ -15,7 +15,8 @@ import (
 
 const policyKind = "BackendTLSPolicy"
 
-// unreadablePolicy returns the draft of a BackendTLSPolicy, or nil if it names no Services.
+// unreadablePolicy returns a placeholder for an invalid BackendTLSPolicy manifest, so that the Services it targets do not silently get
+// plain text. It keeps only targets in the namespace of the first one, and returns nil if it finds no target.
 func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	key := snapshot.Key{Namespace: cmp.Or(meta.GetNamespace(), "default"), Name: meta.GetName()}
 	policy := &snapshot.BackendTLSPolicy{Meta: snapshot.Meta{Key: key}, Unreadable: true}
@@ -40,8 +41,8 @@ type target struct {
 	Namespace string
 }
 
-// namedServices looks at each field of the spec, because the mistake may be in the name of the right one. It takes what fits, in any
-// case of letters, and ignores the errors about the rest.
+// findServiceRefs extracts everything that looks like a reference to a Service from a policy's JSON. It tries every field of the spec,
+// because "targetRefs" itself may be misspelled. Keys match in any case, and decoding errors are ignored on purpose.
 func namedServices(raw []byte) []target {
 	var policy struct{ Spec map[string]json.RawMessage }
 	_ = json.Unmarshal(raw, &policy)

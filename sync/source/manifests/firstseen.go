@@ -14,14 +14,14 @@ import (
 	"headgate/internal/statefile"
 )
 
-// firstSeenFile lies in Config.StateDir. It holds names and times, nothing secret.
+// firstSeenFile is stored in Config.StateDir. It holds only names and times, no secrets.
 const firstSeenFile = "manifests-first-seen.json"
 
-// grace is how long an object may be away without becoming a new one, so that moving it from one file to another,
-// in two steps, does not cost its age.
+// absenceGrace is how long an object may be missing and still keep its age, for example while it is moved from one file to another.
 const grace = time.Minute
 
-// firstSeen remembers when each object without a creationTimestamp was first seen.
+// firstSeen remembers when each manifest without a creationTimestamp was first seen. The time stands in for that timestamp, which
+// matters because the older object wins a conflict.
 type firstSeen struct {
 	path    string // "" keeps nothing on disk
 	entries map[identity]seenEntry
@@ -30,7 +30,7 @@ type firstSeen struct {
 
 type seenEntry struct {
 	seen time.Time
-	gone time.Time // zero while the object is there
+	gone time.Time // when the object went missing, or zero while it is present
 }
 
 // storedSeen is the format of the file.
@@ -57,7 +57,7 @@ func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	return f
 }
 
-// loadFirstSeen returns an empty firstSeen with an error.
+// loadFirstSeen reads the saved times. Even on an error, it returns a usable, empty value.
 func loadFirstSeen(stateDir string) (*firstSeen, error) {
 	f := &firstSeen{entries: map[identity]seenEntry{}}
 	if stateDir == "" {
@@ -77,7 +77,7 @@ func loadFirstSeen(stateDir string) (*firstSeen, error) {
 	return f, err
 }
 
-// time gives the first time an object was seen, in whole seconds as the API server's creationTimestamp.
+// observe records that an object is present, and returns when it was first seen. Like a creationTimestamp, the time is in whole seconds.
 func (f *firstSeen) time(id identity, now time.Time) time.Time {
 	entry, ok := f.entries[id]
 	if !ok {
@@ -89,8 +89,7 @@ func (f *firstSeen) time(id identity, now time.Time) time.Time {
 	return entry.seen
 }
 
-// forget drops what has been away for longer than grace. Objects that keep their time in another way
-// (creationTimestamp) have no entry.
+// pruneMissing drops the entries of objects that have been missing for longer than absenceGrace.
 func (f *firstSeen) forget(now time.Time, present func(identity) bool) {
 	for id, entry := range f.entries {
 		switch {

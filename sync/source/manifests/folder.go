@@ -18,46 +18,47 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// folder is one folder and what its files last said.
+// folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable or invalid, its
+// previous objects stay in service.
 type folder struct {
 	path   string
-	prefix string // stands before file names in origins; "" with a single folder
-	read   bool   // was read at least once
+	prefix string // is put before file names in messages; "" if there is only one folder
+	read   bool   // at least one scan has succeeded
 	files  map[string]*file
-	fault  *snapshot.Fault // why it could not be read last time
-	reason string          // the same with the folder's name, for log and Health; "" when it could
-	id     identityOnDisk  // of the folder that was read last
-	doubt  string          // what was unexpected in the last scan, or ""
-	good   *lastGood       // the last good content of its files from before the start
-	// misnamed reports the files that are nearly named like manifests.
+	fault  *snapshot.Fault // why the last scan failed, or nil
+	reason string          // the same including the folder's path, for the log and Health
+	id     identityOnDisk  // detects that the folder was replaced
+	doubt  string          // why deletions in the last scan may be accidental, or ""
+	good   *lastGood       // the last good objects of each file, saved across restarts
+	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
 	misnamed []snapshot.Fault
 
 	watch *folderwatch.Watch    // nil when the folder is read once
-	lease func(*os.File) writer // writerByLease
+	lease func(*os.File) writer // tells whether a file is open for writing; normally writerByLease
 	links []string              // paths of the symbolic links that lead to files within the folder
-	due   time.Duration         // when the last look wants to be repeated; 0 if it does not
+	due   time.Duration         // the delay after which the last scan should be repeated, or 0
 }
 
 // file is one file and the objects that are served for it, which may be older than its content.
 type file struct {
 	stamp   stamp
-	stable  bool // stamp is old enough to prove that the content is the one that was read
+	stable  bool // the stamp is old enough that an equal stamp proves equal content
 	content []byte
 	parsed
 
-	writtenSince time.Time       // when it was first found to be incomplete; zero if it is not
-	keptUntil    time.Time       // the end of keepMissing; zero without it
-	waiting      *snapshot.Fault // reports either
+	writtenSince time.Time       // since when another program has been writing the file, or zero
+	keptUntil    time.Time       // until when objects that the file lacks are still served (see keepMissing), or zero
+	waiting      *snapshot.Fault // the warning about either of these two states
 }
 
-// content is what was read of a file.
+// fileContent is the result of reading a file.
 type content struct {
 	text   []byte // nil when the file is known to be the same as before
 	stamp  stamp
 	writer writer
 }
 
-// parsed is what a file says.
+// parsed holds the objects and errors of a file. drafts are best-effort readings of its invalid objects.
 type parsed struct {
 	objects []*object
 	drafts  []*draft
@@ -65,14 +66,14 @@ type parsed struct {
 	ignored kindCount
 }
 
-// stamp distinguishes one content of a file from another. The inode change time cannot be set back by touch(1).
+// fileStamp is the metadata by which a change of a file is detected. It includes the ctime, which touch(1) cannot set back.
 type stamp struct {
 	device, inode  uint64
 	size           int64
 	changed, wrote time.Time
 }
 
-// scan reads what is new. On an error the folder stays as it was.
+// scan reads the files that have changed. If the folder cannot be read, it records a fault and keeps the previous objects.
 func (f *folder) scan(now time.Time) {
 	f.doubt = ""
 	f.due = 0
@@ -95,11 +96,11 @@ func (f *folder) scan(now time.Time) {
 // identityOnDisk distinguishes a folder from another one of the same path.
 type identityOnDisk struct{ device, inode uint64 }
 
-// recognise flags a folder that was replaced or has become empty, because a missing mount looks like that.
+// detectLostMount marks the scan as suspicious if the folder was replaced or is empty, because a missing mount looks like that.
 func (f *folder) recognise(root *os.Root, names map[string]bool) {
 	info, err := root.Stat(".")
 	if err != nil {
-		return // the look itself went well
+		return // The scan itself has succeeded, so ignore this.
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		now := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
@@ -118,7 +119,7 @@ func (f *folder) whyNot(err error) string {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "does not exist: create it, or correct manifests (--manifests)"
-	case statErr == nil && !info.IsDir(): // os.OpenRoot has no sentinel for this one
+	case statErr == nil && !info.IsDir(): // os.OpenRoot has no sentinel error for this case.
 		return "is not a folder: name the folder that holds the files in manifests (--manifests)"
 	case errors.Is(err, errTooMany):
 		return fmt.Sprintf("holds more than %d files: spread them over several", maxFiles)
@@ -143,7 +144,8 @@ func (f *folder) look(now time.Time) error {
 			continue
 		}
 		if name := entry.Name(); !isManifest(name) {
-			if isManifest(strings.TrimSuffix(strings.ToLower(name), ".txt")) && len(f.misnamed) < maxFiles { // as Windows saves them
+			// Windows editors produce such names.
+			if isManifest(strings.TrimSuffix(strings.ToLower(name), ".txt")) && len(f.misnamed) < maxFiles {
 				f.misnamed = append(f.misnamed, snapshot.Fault{Origin: f.origin(name), Warning: true,
 					Message: "the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"})
 			}
@@ -177,7 +179,7 @@ func isManifest(name string) bool {
 	return false
 }
 
-// visit brings one file up to date.
+// refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from the saved copy.
 func (f *folder) visit(root *os.Root, name string, now time.Time) {
 	known, path := f.files[name], filepath.Join(f.path, name)
 	first := known == nil
@@ -198,7 +200,7 @@ func (f *folder) visit(root *os.Root, name string, now time.Time) {
 		}
 		*known = file{parsed: known.parsed}
 		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
-	case read.text == nil:
+	case read.text == nil: // unchanged
 	case f.beingWritten(path, known, read):
 		if first {
 			known.parsed = f.good.restore(path, f.origin(name))
@@ -214,7 +216,7 @@ func (f *folder) visit(root *os.Root, name string, now time.Time) {
 	}
 }
 
-// take applies the complete content of a file to its previous objects.
+// applyContent parses a completely written file, and merges the result with the file's previous objects.
 func (f *folder) take(name string, known *file, read content, now time.Time) {
 	path := filepath.Join(f.path, name)
 	keeping := !known.keptUntil.IsZero()
@@ -231,6 +233,7 @@ func (f *folder) take(name string, known *file, read content, now time.Time) {
 		return
 	}
 	r := parse(f.origin(name), read.text)
+	// At startup, a program may still be writing the file without the watch having seen that.
 	unsure := !f.read && f.watch != nil && mayHaveEarlierWriter(read, now)
 	if first && (unsure || r.broken || r.nameless || len(r.failed)+len(r.kindless) > 0) {
 		known.parsed = f.good.restore(path, f.origin(name))
@@ -309,13 +312,13 @@ func whyUnreadable(err error) string {
 	case errors.Is(err, fs.ErrNotExist):
 		return "the symbolic link leads nowhere: remove it or its file's name must be corrected" + kept
 	case strings.Contains(err.Error(), "escapes from parent"):
-		// os.Root has no sentinel for this one.
+		// os.Root has no sentinel error for this case.
 		return "the symbolic link leads out of the folder, and is not followed: copy the file into the folder" + kept
 	}
 	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate"+kept, cause(err))
 }
 
-// cause strips operation and path, which the origin says already.
+// cause strips the operation and the path from an error, because the fault already names the file.
 func cause(err error) error {
 	var path *fs.PathError
 	if errors.As(err, &path) {

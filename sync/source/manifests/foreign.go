@@ -8,7 +8,8 @@ import (
 	"headgate/internal/spelling"
 )
 
-// foreignKind finds the policy of another product that a manifest is meant to be, also with a typing error in its kind or group.
+// foreignKind recognizes another product's policy or middleware, such as Istio's AuthorizationPolicy. Such an object may restrict
+// access, so it must not be overlooked: small typos in the group or kind are tolerated.
 func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	if k, found := snapshot.ForeignFilterKind(apiVersion, name); found {
 		return k, true
@@ -16,7 +17,7 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	if k, found := snapshot.ForeignKind(apiVersion, name); found {
 		return k, true
 	}
-	const longest = 40
+	const longest = 40 // limits the cost of computing edit distances
 	group, _, _ := strings.Cut(apiVersion, "/")
 	for _, k := range snapshot.Kinds() {
 		if k.Foreign() && max(len(name), len(group)) <= longest && spelling.Distance(group, k.Group) <= 2 && spelling.Distance(name, k.BareName()) <= 1 {
@@ -26,7 +27,8 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	return snapshot.Kind{}, false
 }
 
-// guessForeign reads a policy of another product whose header or syntax has a mistake. It returns nil for any other document.
+// guessForeign reads another product's policy from an invalid manifest, whose decoded top-level fields are in manifest. It returns nil
+// for any other kind.
 func guessForeign(d document, written map[string]any) (_ snapshot.Object, kind string) {
 	k, found := foreignKind(asText(written["apiVersion"]), asText(written["kind"]))
 	if !found {
@@ -36,7 +38,8 @@ func guessForeign(d document, written map[string]any) (_ snapshot.Object, kind s
 	return o, k.Name
 }
 
-// withTargetsOf returns a policy that closes what either version does. base may be nil.
+// withTargetsOf merges the last good version of a policy (base, which may be nil) with its invalid newer version. To fail closed, the
+// result applies to the targets of both, and restricts access if either does.
 func withTargetsOf(base, newest snapshot.Object) snapshot.Object {
 	both := *newest.(*snapshot.ForeignPolicy)
 	if last, has := base.(*snapshot.ForeignPolicy); has {

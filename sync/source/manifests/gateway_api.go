@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// checkGatewayAPI requires the fields without which an object would be ignored in silence. gateway/translate/gatewayapi checks the rest.
+// checkGatewayAPI reports missing required fields, without which a Gateway API object would be silently ignored. All other validation
+// happens in gateway/translate/gatewayapi.
 func checkGatewayAPI(in any) []finding {
 	var r required
 	switch in := in.(type) {
@@ -41,7 +42,7 @@ func checkGatewayAPI(in any) []finding {
 	return r
 }
 
-// renamedFields completes the advice to write the newest apiVersion, where that alone would make the object invalid.
+// renamedFields extends the advice to use the newest apiVersion, for objects whose fields have different names in that version.
 func renamedFields(o snapshot.Object) string {
 	if p, ok := o.(*snapshot.BackendTLSPolicy); ok && p.V1alpha2 {
 		return ", with spec.targetRefs and spec.validation"
@@ -51,6 +52,7 @@ func renamedFields(o snapshot.Object) string {
 
 type required []finding
 
+// require adds a finding if length, the length of a field's value, is 0. example tells the user what to write.
 func (r *required) need(length int, field, example string) {
 	if length == 0 {
 		*r = append(*r, finding{field, "is missing: write " + example})

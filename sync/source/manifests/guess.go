@@ -17,20 +17,25 @@ import (
 	"headgate/internal/spelling"
 )
 
+// This file guesses what an invalid manifest was meant to say. The guess, called a draft, is only used to fail closed: if a broken Ingress
+// asks for authentication, its paths must reject requests rather than fall through to an unprotected route.
+
+// These patterns work on raw text, for manifests that are not valid YAML.
 var (
-	// textEntry finds the lines by which a text that is not YAML names an object and its hosts.
+	// textEntry matches the lines that give an object's kind, name and hostnames.
 	textEntry = regexp.MustCompile(`(?m)^[ \t-]*["']?(apiVersion|kind|name|namespace|(?i:hostnames))["']?[ \t]*[:= ][ \t]*(.*)$`)
 	// textAnnotation finds an annotation in any text, with the first word of its value.
 	textAnnotation = regexp.MustCompile(`([a-z0-9.-]+\.[a-z]+/[\w.-]+)["']?[ \t]*[:= ]\s*["']?([^\s"',}\\]*)`)
-	// textPolicies finds the whole list of policies, each of which may be a check.
+	// textPolicies captures the whole list in the policies annotation, because any of its entries may restrict access.
 	textPolicies = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
-	// textPlace finds what says which requests an Ingress gets.
-	textPlace   = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
-	comment     = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// textRouting matches the fields that decide which requests an Ingress receives.
+	textPlace = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
+	comment   = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// accessFilter matches the names of the Gateway API filters that can restrict access.
 	guardFilter = regexp.MustCompile(`(?i)external_?auth|extension_?ref`)
 )
 
-// guess reads a document with mistakes as its author probably meant it. It returns nil for one whose kind has no drafts.
+// guessObject reads an invalid document as its author probably meant it. It returns nil if the kind is unknown or needs no draft.
 func guess(d document) (_ snapshot.Object, kind string) {
 	var written map[string]any
 	if json.Unmarshal(d.json, &written) != nil || written == nil {
@@ -54,16 +59,17 @@ func guess(d document) (_ snapshot.Object, kind string) {
 	if !known {
 		return nil, ""
 	}
+	// The reader fits the manifest to a Go type, and collects the entries that fit nowhere in reader.strays.
 	var reader tolerant
-	if k.Name == snapshot.KindEdgePolicy { // only its name counts
+	if k.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
 		var header metav1.PartialObjectMetadata
 		raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(&header)))
-		_ = json.Unmarshal(raw, &header) // it takes what fits
+		_ = json.Unmarshal(raw, &header) // A partial result is good enough.
 		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, k.Name
 	}
 	api := k.New()
 	raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(api)))
-	_ = json.Unmarshal(raw, api) // it takes what fits
+	_ = json.Unmarshal(raw, api) // A partial result is good enough.
 	if k.Name == policyKind {
 		return unreadablePolicy(api.(metav1.Object), d.json), k.Name
 	}
@@ -78,13 +84,15 @@ func guess(d document) (_ snapshot.Object, kind string) {
 		completePaths(api, reader.strays)
 	case *gatewayv1.Gateway:
 		eachEntry(reader.strays, func(key string, _ any) {
-			if strings.Contains(strings.ToLower(key), "validation") { // of clients, as older versions of Gateway API wrote it
+			// Assume client certificate validation, which older Gateway API versions had in another place.
+			if strings.Contains(strings.ToLower(key), "validation") {
 				api.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: &gatewayv1.FrontendTLSValidation{}}}}
 			}
 		})
 	case *gatewayv1.HTTPRoute:
 		completeHostnames(&api.Spec.Hostnames, unplaced)
-		for i := 0; lostGuard && i < len(api.Spec.Rules); i++ { // nobody knows which rule it was meant for
+		// It is unknown which rule the lost filter belongs to, so add an invalid filter to each, which makes them fail closed.
+		for i := 0; lostGuard && i < len(api.Spec.Rules); i++ {
 			api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
 		}
 	case *gatewayv1.GRPCRoute:
@@ -97,7 +105,7 @@ func guess(d document) (_ snapshot.Object, kind string) {
 	return o, k.Name
 }
 
-// liftSpec moves what belongs into a missing spec out of the metadata.
+// liftSpec repairs an indentation mistake: it moves the spec or its fields from metadata to the top level.
 func liftSpec(written map[string]any) {
 	metadata, _ := written["metadata"].(map[string]any)
 	for _, key := range []string{"spec", "rules", "ingressClassName", "defaultBackend", "parentRefs", "hostnames"} {
@@ -108,7 +116,7 @@ func liftSpec(written map[string]any) {
 	}
 }
 
-// itemsOf returns the objects of a document that is meant as a list of them.
+// itemsOf returns the items of a document that looks like a list of objects, or nil.
 func itemsOf(d document) (items []document) {
 	var whole any
 	_ = json.Unmarshal(d.json, &whole) // nil has no items
@@ -130,12 +138,12 @@ func itemsOf(d document) (items []document) {
 	return items
 }
 
-// meantKind finds the kind of a document, in spite of a wrong version or a typing error.
+// guessKind finds the kind of a document despite a wrong version or a typo. It returns false for kinds that need no draft.
 func meantKind(written map[string]any) (snapshot.Kind, bool) {
 	var h struct{ APIVersion, Kind string }
 	raw, _ := json.Marshal(new(tolerant).fit(written, reflect.TypeFor[metav1.TypeMeta]()))
 	_ = json.Unmarshal(raw, &h)
-	if h.Kind == "" { // only routes have parents, and only Ingresses have rules without them
+	if h.Kind == "" { // Infer the kind: routes have parentRefs, and Ingresses have rules without parentRefs.
 		spec := mapping(written["spec"])
 		if spec["rules"] != nil {
 			h.Kind = "Ingress"
@@ -148,7 +156,8 @@ func meantKind(written map[string]any) (snapshot.Kind, bool) {
 	return k, known && roleOf(k.Name) != harmless
 }
 
-// nearKind finds the kind of ours that a name is meant to be. Kinds of other API groups may share our names.
+// closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
+// API group must be plausible too, because other projects use the same kind names.
 func nearKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const longest = 40
 	group, _, grouped := strings.Cut(apiVersion, "/")
@@ -167,7 +176,7 @@ func nearKind(apiVersion, name string) (snapshot.Kind, bool) {
 	return snapshot.Kind{}, false
 }
 
-// addAnnotations takes whatever looks like an annotation from entries that fit nowhere, and from a text that is not YAML.
+// addAnnotations recovers anything that looks like an annotation from misplaced entries and from the raw text.
 func addAnnotations(to metav1.Object, strays []any, text []byte) {
 	all := maps.Collect(maps.All(to.GetAnnotations()))
 	add := func(key string, value any) {
@@ -183,7 +192,8 @@ func addAnnotations(to metav1.Object, strays []any, text []byte) {
 	to.SetAnnotations(all)
 }
 
-// completeHostnames takes those that stand in a wrong place. One that cannot be read stays in the list: a route without any has all.
+// recoverHostnames fills an empty list from misplaced "hostnames" entries. It keeps even invalid names, because a route with no
+// hostnames would match every host.
 func completeHostnames(names *[]gatewayv1.Hostname, entries []any) {
 	lost := len(*names) == 0
 	eachEntry(entries, func(key string, value any) {
@@ -216,7 +226,8 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 	}
 }
 
-// completePaths gives paths that stand in a wrong place to each rule, and a slash and a type to those that lack it.
+// recoverPaths adds misplaced paths to the rules that lack a path, or to the only rule. It also gives each path a leading slash and a
+// valid path type.
 func completePaths(in *networkingv1.Ingress, strays []any) {
 	var stray []networkingv1.HTTPIngressPath
 	eachEntry(strays, func(key string, value any) {

@@ -16,13 +16,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// kind is one kind in one API version. read returns the object, or what is wrong; neither for an object of no use.
+// kind is a supported kind in one API version. read decodes and validates a manifest, which no API server has checked. It returns
+// either the object or findings (a field and a message each), and neither if headgate has no use for the object.
 type kind struct {
 	snapshot.Kind
 	read func(raw []byte) (snapshot.Object, []finding)
 }
 
-// kindOf gives nil for a kind that is not one of ours, and a message for one that was meant to be.
+// kindOf looks up a manifest's kind. For an unsupported kind it returns nil, plus an error message if the kind looks like a typo.
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	known, ok := snapshot.KindNamed(name)
@@ -64,7 +65,7 @@ func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	return o, nil
 }
 
-// admit sets the defaults and makes the checks of the API server, for the kinds that people write by hand.
+// validateObject applies the API server's defaults and checks to the kinds that people write by hand.
 func admit(in any) []finding {
 	switch in := in.(type) {
 	case *networkingv1.Ingress:
@@ -83,7 +84,7 @@ func admit(in any) []finding {
 	return checkGatewayAPI(in)
 }
 
-// misspelt says what to write where a kind is nearly one of ours.
+// suggestKind returns a correction if a kind or apiVersion is close to a supported one, and otherwise "".
 func misspelt(apiVersion, name string) string {
 	if k, near := nearKind(apiVersion, name); near {
 		return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s", name, apiVersion, k.APIVersion(), k.BareName())
@@ -109,7 +110,7 @@ func checkName(h header, k *kind) []finding {
 	return findings
 }
 
-// checkIngress refuses what the API server refuses and gateway/translate/ingress could not make sense of. Hosts are checked there.
+// checkIngress rejects invalid paths and backends, as the API server would. Hostnames are checked later, in gateway/translate/ingress.
 func checkIngress(in *networkingv1.Ingress) []finding {
 	var findings []finding
 	if in.Spec.DefaultBackend != nil {
@@ -291,7 +292,7 @@ func checkAddresses(endpoint int, addresses []string, family discoveryv1.Address
 	return nil
 }
 
-// kindCount counts the objects of kinds that are not ours.
+// kindCount counts the ignored objects of each unsupported kind.
 type kindCount map[string]int
 
 func (c *kindCount) add(other kindCount) {
@@ -303,7 +304,7 @@ func (c *kindCount) add(other kindCount) {
 	}
 }
 
-// fault is the one notice for all of them, or nil.
+// fault returns a single warning that lists all ignored kinds, or nil if there are none.
 func (c kindCount) fault() *snapshot.Fault {
 	if len(c) == 0 {
 		return nil

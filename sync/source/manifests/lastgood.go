@@ -16,26 +16,27 @@ import (
 	"headgate/internal/statefile"
 )
 
-// lastGoodFolder lies in Config.StateDir. Manifests may be Secrets: nobody else may read it.
+// lastGoodFolder is a folder in Config.StateDir. Only its owner may read it, because manifests can contain Secrets.
 const lastGoodFolder = "manifests-last-good"
 
-// lastGood stores the served objects of each file, so that a mistake costs no more after a restart than before. A nil lastGood stores nothing.
+// lastGood keeps a copy of each manifest file's served objects on disk. If a file is invalid when the daemon starts, its last good
+// objects are restored from that copy. A nil *lastGood stores nothing.
 type lastGood struct {
 	dir     string
-	log     *slog.Logger        // nil: nothing is written
+	log     *slog.Logger        // nil until enableWrites is called
 	copies  map[string]bool     // names of the files in dir
-	pending map[string]*reading // by path of the manifest
-	failing bool                // the last try to write
+	pending map[string]*reading // parse results that are not saved yet, by the manifest's path
+	failing bool                // the last write failed
 }
 
-// text is a good object as a file has it.
+// objectText is the JSON of an object, with its line in the manifest file.
 type text struct {
 	id   identity
 	line int
 	json []byte
 }
 
-// openLastGood lets restore read what an earlier run has kept.
+// openLastGood returns a read-only store, or nil if there is no state folder.
 func openLastGood(stateDir string) *lastGood {
 	if stateDir == "" {
 		return nil
@@ -43,7 +44,7 @@ func openLastGood(stateDir string) *lastGood {
 	return &lastGood{dir: filepath.Join(stateDir, lastGoodFolder)}
 }
 
-// resume lets save write, too.
+// enableWrites creates the folder and makes the store writable.
 func (l *lastGood) resume(log *slog.Logger) {
 	if l == nil {
 		return
@@ -60,7 +61,7 @@ func (l *lastGood) resume(log *slog.Logger) {
 	l.note(err)
 }
 
-// note logs the first of several failures.
+// logFailure logs an error, unless the previous attempt failed too.
 func (l *lastGood) note(err error) {
 	if err != nil && !l.failing {
 		l.log.Error("good versions of manifests are not saved: after a restart, objects with a mistake will not be served", "err", err)
@@ -68,7 +69,7 @@ func (l *lastGood) note(err error) {
 	l.failing = err != nil
 }
 
-// copyOf names the copy of a manifest.
+// copyName returns the file name of a manifest's copy.
 func copyOf(path string) string {
 	sum := sha256.Sum256([]byte(path))
 	return hex.EncodeToString(sum[:16]) + ".json"
@@ -81,20 +82,21 @@ func (l *lastGood) restore(path, origin string) parsed {
 	}
 	content, err := os.ReadFile(filepath.Join(l.dir, copyOf(path)))
 	if err != nil {
-		return parsed{} // there is none, or none that helps
+		return parsed{} // An unreadable copy is treated like a missing one.
 	}
 	r := parse(origin, content)
 	return parsed{objects: r.objects, drafts: r.drafts}
 }
 
-// take notes a reading that has been applied.
+// enqueue schedules a file's parse result for saving, unless the file has a syntax error.
 func (l *lastGood) take(path string, r *reading) {
 	if l != nil && l.log != nil && !r.broken {
 		l.pending[path] = r
 	}
 }
 
-// save writes what is new, and forgets files that are gone. It does so after the snapshot is out: there may be thousands.
+// save writes the pending copies, and deletes the copies of removed files. Call it after publishing the snapshot, because there may be
+// thousands of files.
 func (l *lastGood) save(folders []*folder) {
 	if l == nil || l.log == nil {
 		return
@@ -132,7 +134,7 @@ func (l *lastGood) write(name string, r *reading) error {
 	if l.copies[name] && bytes.Equal(now, before) {
 		return nil
 	}
-	// Not synced: a copy that a power failure damages is ignored, and syncing thousands would take a minute.
+	// Skip fsync, which would take a minute for thousands of files. A copy that a power failure has damaged is ignored.
 	if err := os.WriteFile(path+".new", now, 0o600); err != nil {
 		return err
 	}
@@ -143,7 +145,7 @@ func (l *lastGood) write(name string, r *reading) error {
 	return nil
 }
 
-// stillServed gives those objects of the last copy that stand in for what is bad in the file.
+// stillServed returns the objects from the previous copy that are still served in place of the file's invalid objects.
 func stillServed(r *reading, before []byte) []text {
 	if len(r.texts) == len(r.objects) {
 		return nil
@@ -158,7 +160,8 @@ func stillServed(r *reading, before []byte) []text {
 	return slices.DeleteFunc(parse("", before).texts, func(t text) bool { return !missing[t.id] })
 }
 
-// join writes each object on the line on which it stood, or below: messages name it.
+// encodeCopy writes each object as one line of JSON. It pads with blank lines to keep the original line numbers where possible,
+// because messages refer to them.
 func join(list []text) []byte {
 	slices.SortStableFunc(list, func(a, b text) int { return a.line - b.line })
 	var all bytes.Buffer
@@ -167,7 +170,7 @@ func join(list []text) []byte {
 		for ; line < t.line; line++ {
 			all.WriteByte('\n')
 		}
-		if json.Compact(&all, t.json) == nil { // as it was when it was read
+		if json.Compact(&all, t.json) == nil { // Entries without JSON are skipped.
 			all.WriteByte('\n')
 			line++
 		}
@@ -175,7 +178,7 @@ func join(list []text) []byte {
 	return all.Bytes()
 }
 
-// gone lists copies of files that are no more. Folders that cannot be read keep theirs.
+// orphanedCopies lists the copies whose manifest files no longer exist. It returns none until every folder has been read once.
 func (l *lastGood) gone(folders []*folder) []string {
 	present := map[string]bool{}
 	for _, f := range folders {
