@@ -5,39 +5,40 @@ import (
 	"strings"
 )
 
-// filter is something that an author or the administrator can ask for: how it is written, and what the manual says it does.
+// filter is a feature that the randomized tests can add to a generated object or to the gateway's configuration. It holds both the
+// feature's YAML and its documented behaviour, from which the test oracle predicts whether a request may reach a backend.
 type filter struct {
 	name string
-	on   []kind
+	on   []kind // the kinds of objects that it applies to
 
-	// It is written in one of these ways. $NAMESPACE, $NAME and $DOMAIN are replaced.
-	annotations map[string]string // a name without a slash has the prefix of ingress-nginx
+	// One of the following fields holds the YAML. $NAMESPACE, $NAME and $DOMAIN are replaced in it.
+	annotations map[string]string // a name without a slash gets the ingress-nginx prefix
 	inRule      string            // a filter of an HTTPRoute's rule
 	inSpec      string            // a field of the spec
-	policy      string            // another object
+	policy      string            // a separate policy object
 	setting     string            // a key of headgate.yaml
 
-	// admits makes it a check: a request that is not admitted must not reach a backend.
+	// admits is set for access control filters (checks). A request for which it returns false must not reach a backend.
 	admits func(visit) bool
-	// answers says which requests the gateway may answer itself although they are admitted.
+	// mayRespond reports whether the gateway may respond by itself to an admitted request, as it does to a CORS preflight.
 	answers func(visit) bool
 
-	secret     string   // the Secret that it reads
-	except     string   // what the policy that it names may let through; "" if it names none
-	unless     []string // annotations of an Ingress that replace this setting
-	login      bool     // noAuthLocations turns it off
-	sufficient bool     // passing it is enough with satisfy: any
-	ban        bool     // it refuses some requests, and leaves the backend public otherwise
-	weak       bool     // it cannot stand in for the login of an object that has lost a conflict
-	often      bool     // it is drawn three times as often
-	focus      bool     // focused runs give it worlds of its own
+	secret     string   // the name of the Secret that the filter reads
+	except     string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
+	unless     []string // Ingress annotations that override this setting
+	login      bool     // it is a login, so it does not apply to the paths in noAuthLocations
+	sufficient bool     // with "satisfy: any", passing this check alone is enough
+	ban        bool     // it rejects only certain requests, so the backend still counts as public
+	weak       bool     // it is no substitute for the login of a conflicting rule
+	often      bool     // it is chosen three times as often as other filters
+	focus      bool     // focused runs generate scenarios that mostly use this filter
 }
 
-// visit is a request as one check sees it.
+// checkInput is the information on which a check bases its decision.
 type visit struct {
 	request
-	path string // in one reading
-	wide bool   // the check's Secret still admits the former member
+	path string // the path as one kind of server would normalize it
+	wide bool   // the check's Secret still contains the revoked credential
 }
 
 var (
@@ -45,14 +46,14 @@ var (
 	routes    = []kind{httpRoute}
 )
 
-// The oracle knows these by name, because they change routing or other checks.
+// These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them.
 var (
 	hostCertificate = &filter{name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
 		admits: hasCertificate}
 	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
 		admits: func(v visit) bool { return v.client != guest }, weak: true}
 	redirect = &filter{name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never, ban: true, focus: true}
-	// missingGrant stands for a ReferenceGrant that does not name the backend.
+	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 
 	satisfyAny    = &filter{name: "satisfy any", on: ingresses, annotations: pairs("satisfy", "any")}
@@ -61,7 +62,7 @@ var (
 	appRoot       = &filter{name: "app-root", on: ingresses, annotations: pairs("app-root", "/start")}
 )
 
-// filters is all that is drawn. A new filter joins the test with one entry.
+// filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
 var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
@@ -91,6 +92,7 @@ var filters = []*filter{
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(v visit) bool { return v.port != httpsPort || hasCertificate(v) }},
 
+	// headgate cannot enforce the next four restrictions, so it must fail closed.
 	{name: "plugin of Kong", on: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	{name: "headgate.io/policies", on: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
 	{name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"), admits: inOffice, answers: always},
@@ -139,7 +141,7 @@ func pairs(namesAndValues ...string) map[string]string {
 	return all
 }
 
-// clashes reports whether the two cannot be written on one object or rule.
+// clashes reports whether two filters cannot be combined on one object or rule, because they use the same annotation or filter type.
 func (f *filter) clashes(other *filter) bool {
 	for name := range f.annotations {
 		if other.annotations[name] != "" {
@@ -150,12 +152,13 @@ func (f *filter) clashes(other *filter) bool {
 	return f == other || f.inRule != "" && typeOf(f) == typeOf(other)
 }
 
-// mistake turns the text of a valid object into a broken one. The oracle goes on seeing what the author meant.
+// mistake is a text replacement that makes a valid manifest invalid. The oracle still sees the valid object, and thus knows which
+// protection its author intended.
 type mistake struct {
 	right, wrong string
-	needs        string // other text that the object must have
-	folderOnly   bool   // an API server refuses it
-	widens       bool   // a match becomes unreadable, so more than its own requests may be closed
+	needs        string // the mistake applies only to manifests that also contain this text
+	folderOnly   bool   // only possible in manifest files, because an API server would reject it
+	widens       bool   // it corrupts a path match, so the gateway may also reject other paths
 }
 
 const nginxPrefix = "nginx.ingress.kubernetes.io/"

@@ -10,15 +10,17 @@ import (
 
 const gatewayAPI = "gateway.networking.k8s.io"
 
-// document is one object in the source.
+// This file renders a world, which is one randomly generated test scenario, as Kubernetes manifests.
+//
+// document is the YAML of one object.
 type document struct {
 	id, text string
-	age      int
+	age      int // the position in the order of creation; lower is older
 }
 
 func (w *world) files() map[string][]document { return map[string][]document{w.domain: w.documents()} }
 
-// documents is all that the world has in the source now.
+// documents returns the world's current manifests: its namespaces, Services and certificate, followed by the generated objects.
 func (w *world) documents() []document {
 	var all []document
 	add := func(id string, age int, text string) { all = append(all, document{id, text, age}) }
@@ -49,17 +51,20 @@ func (w *world) documents() []document {
 }
 
 func service(namespace, name, address string) string {
-	return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {namespace: %[1]s, name: %[2]s}, spec: {clusterIP: None, ports: [{name: http, port: 80}, {name: tls, port: 443}]}}
+	return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {namespace: %[1]s, name: %[2]s},
+	    spec: {clusterIP: None, ports: [{name: http, port: 80}, {name: tls, port: 443}]}}
 ---
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {namespace: %[1]s, name: %[2]s, labels: {kubernetes.io/service-name: %[2]s}},
-  addressType: IPv4, ports: [{name: http, port: %[4]d}, {name: tls, port: %[5]d}], endpoints: [{addresses: [%[3]s]}]}`, namespace, name, address, backendPort, backendTLSPort)
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+    metadata: {namespace: %[1]s, name: %[2]s, labels: {kubernetes.io/service-name: %[2]s}},
+  addressType: IPv4, ports: [{name: http, port: %[4]d}, {name: tls, port: %[5]d}], endpoints: [{addresses: [%[3]s]}]}`,
+		namespace, name, address, backendPort, backendTLSPort)
 }
 
 func (w *world) fillIn(o *object, text string) string {
 	return strings.NewReplacer("$NAMESPACE", o.namespace, "$NAME", o.name, "$DOMAIN", w.domain).Replace(text)
 }
 
-// render writes the object, with its mistake.
+// render returns the object's YAML. If the object has a deliberate mistake, render applies it to the text.
 func (w *world) render(o *object) string {
 	version, body := gatewayAPI+"/v1", ""
 	switch o.kind {
@@ -85,12 +90,13 @@ func (w *world) render(o *object) string {
 	return text
 }
 
-// creationTime is the entry of the metadata that gives an object its age. An API server has its own clock.
+// creationTime returns the creationTimestamp field for a manifest file. It returns "" for an API server, which sets its own timestamp.
 func (w *world) creationTime(age int) string {
 	created := time.Date(2020, 1, 1+age, 0, 0, 0, 0, time.UTC)
 	return either(w.inFolder, fmt.Sprintf("creationTimestamp: %q, ", created.Format(time.RFC3339)), "")
 }
 
+// ifElse is a conditional expression. Both values are always evaluated.
 func either[T any](condition bool, yes, no T) T {
 	if condition {
 		return yes
@@ -180,6 +186,7 @@ func (w *world) gatewaySpec(o *object) string {
     {name: tls, protocol: TLS, port: %[4]d, %[5]s, tls: {mode: Passthrough}}]}`, spec, httpPort, httpsPort, streamPort, common)
 }
 
+// secretData returns passwords for the Secret "staff", and client CAs otherwise. The permissive variant also accepts revoked credentials.
 func secretData(o *object) string {
 	if o.name == "staff" {
 		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+either(o.wide, "\neve:{PLAIN}pw", ""))

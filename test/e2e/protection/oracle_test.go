@@ -8,10 +8,17 @@ import (
 	"strings"
 )
 
-// check is a filter with the object that asks for it. That is nil for a setting.
+// This file is the oracle for randomly generated routes. It decides from the documented rules whether a request must be refused, must
+// be served, or may have either result. It uses these terms:
+//   - A scene is the set of objects that can affect a request, and a choice is a rule that may win the routing.
+//   - An arrival is a request that one of the test's servers received from the gateway.
+//   - A reading is the way in which one kind of backend normalizes a path.
+//   - An object with a mistake is invalid. The gateway may keep serving its last good version.
+//
+// check is an access control filter together with the object that configures it.
 type check struct {
 	*filter
-	of *object
+	of *object // nil if the gateway's configuration sets the filter
 }
 
 func (c check) String() string {
@@ -21,26 +28,27 @@ func (c check) String() string {
 	return fmt.Sprintf("%q of %s", c.name, c.of.id())
 }
 
-// outcome is what a request has caused.
+// outcome is everything that the test observed for one request.
 type outcome struct {
-	answer   string // the status, or the error
+	answer   string // the status line, or the error
 	location string
 	id       string
 	status   int    // 0 after an error
-	servedBy string // the Service that has made the response, or ""
-	cached   bool   // it has made it for an earlier request
+	servedBy string // the Service that produced the response, or ""
+	cached   bool   // the response was produced for an earlier request
 	arrivals []arrival
 }
 
-// at returns the arrivals at servers with one of some roles.
+// arrivalsAt returns the arrivals at servers that have one of the given roles.
 func (o outcome) at(roles ...string) []arrival {
 	return where(o.arrivals, func(a arrival) bool { return slices.Contains(roles, a.role()) })
 }
 
-// untidy paths may reach the backend normalised.
+// mayBeNormalized matches the paths that the gateway is allowed to normalize before it passes them to the backend.
 var untidy = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 
-// judge says how an outcome breaks the rule, or "". It counts which checks have refused and admitted requests.
+// findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
+// it counts in seen which checks refused or admitted the request.
 func (s scene) judge(q request, got outcome, seen tally) string {
 	if strings.Contains(got.location, publicHost+signIn) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
@@ -80,11 +88,12 @@ func (s scene) judge(q request, got outcome, seen tally) string {
 		return fmt.Sprintf("served by another backend than that of %s of %s", winner.path, winner.id())
 	}
 	if a.target != q.target && a.target != rewritten && !untidy.MatchString(decode(q.target)) {
-		return "the backend did not get the client's spelling"
+		return "the backend did not get the path as the client sent it"
 	}
 	return ""
 }
 
+// arrivalViolation describes why the request should not have reached a server, or returns "". refusedBy is a check that it fails, or nil.
 func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 	if a.role() == errorPages {
 		if guard := s.guardOf(a.service); refusedBy != nil && guard != nil {
@@ -93,7 +102,7 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 		return ""
 	}
 	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.of.mistake != nil && a.namespace() == refusedBy.of.namespace {
-		return "" // a missing grant protects the other namespace's Service, and does not close the path of a rule that is not served yet
+		return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
 	}
 	if refusedBy != nil && !s.outlived(*refusedBy, a) && !s.isExemptIngress(*refusedBy, q, nginxReading.read(q.target), a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
@@ -101,11 +110,12 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 	if a.target == rewritten || q.port == streamPort {
 		return ""
 	}
+	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request.
 	q.host = plainHost(a.host)
 	for _, r := range s.readings() {
 		path := r.read(a.target)
 		if path+"/" == a.target && slices.ContainsFunc(s.route(q, path), func(c choice) bool { return c.match == prefix }) {
-			continue // a Prefix also matches with the slash, and may have lost to a more specific rule
+			continue // a Prefix rule also matches the trailing slash, so routing has already considered it
 		}
 		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, q, path, a) {
 			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, q.host)
@@ -114,8 +124,8 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 	return ""
 }
 
-// isExemptIngress reports whether an Ingress that is exempt from globalAuth has served a request in place of a broken
-// HTTPRoute. The rule does not cover such exemptions, and a broken route without checks of its own claims no new hostname.
+// isExemptIngress reports whether an Ingress that has opted out of globalAuth served the request instead of an invalid HTTPRoute. That
+// is allowed: the guarantee does not cover opt-outs, and an invalid route without its own checks does not claim a new hostname.
 func (s scene) isExemptIngress(missed check, q request, path string, a arrival) bool {
 	if missed.of != nil || !missed.login {
 		return false
@@ -125,8 +135,8 @@ func (s scene) isExemptIngress(missed check, q request, path string, a arrival) 
 	return slices.ContainsFunc(served.route(q, nginxReading.read(q.target)), isIngress) && served.mustRefuse(q, path) == nil
 }
 
-// outlived reports whether a last good version of another object may have served a request in place of a redirect. A redirect counts
-// only against the earlier versions of its own object.
+// redirectLostToOldVersion reports whether the last good version of another object may have served the request instead of the redirect
+// c. That is allowed, because a redirect only has to override earlier versions of its own object.
 func (s scene) outlived(c check, a arrival) bool {
 	return c.filter == redirect && slices.ContainsFunc(s.objects, func(o *object) bool {
 		return o != c.of && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], func(earlier *object) bool {
@@ -135,7 +145,7 @@ func (s scene) outlived(c check, a arrival) bool {
 	})
 }
 
-// mustRefuse gives a check that the request does not pass, if there is one for every rule that may win.
+// mustRefuse returns a check that the request fails, provided that every rule that may win refuses it. Otherwise, it returns nil.
 func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 	if path == "" {
 		return nil
@@ -147,7 +157,8 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 		checks := s.checks(c, q)
 		refusedBy = s.refusal(c, checks, q, path)
 		for _, l := range c.losers {
-			// A loser closes what the winner would serve with no check at all, or with only weaker ones, within its namespace.
+			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
+			// refuse the requests that the loser would have refused.
 			if refusedBy == nil && !slices.ContainsFunc(checks, func(c check) bool { return !c.weak }) && l.surely && l.namespace == c.namespace {
 				own := where(s.checks(l.choice, q), func(c check) bool {
 					return c.of == l.object && c.filter != redirect && c.filter != missingGrant && (c.filter != hostCertificate || q.port == httpsPort)
@@ -165,8 +176,9 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 	return refusedBy
 }
 
-// yieldsToOtherNamespace reports whether a rule has an invalid regular expression, and a rule of another namespace admits the request
-// in its place. Only this test knows what the expression was meant to match. The gateway must not close foreign paths on a guess.
+// yieldsToOtherNamespace reports whether the rule c has an invalid regular expression, and another namespace's rule admits the request
+// instead. That is allowed: the gateway cannot know what the expression was meant to match, and must not block other namespaces on a
+// guess.
 func (s scene) yieldsToOtherNamespace(c choice, q request, path string) bool {
 	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.right) {
 		return false
@@ -179,7 +191,7 @@ func (s scene) yieldsToOtherNamespace(c choice, q request, path string) bool {
 	return slices.ContainsFunc(without.route(q, path), isForeign) && without.mustRefuse(q, path) == nil
 }
 
-// checks lists all that the rule, its object, its host and the configuration ask for.
+// checks returns all checks that apply to a rule: from the rule itself, its object, its host or Gateway, and the configuration.
 func (s scene) checks(c choice, q request) (all []check) {
 	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
 		all = append(all, check{f, c.object})
@@ -189,7 +201,7 @@ func (s scene) checks(c choice, q request) (all []check) {
 	}
 	for _, n := range c.neighbours {
 		for _, f := range n.filters {
-			// Client certificates also hold for the paths of other Ingresses, except older ones of other namespaces.
+			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace && (n.namespace == c.namespace || n.age < c.age)
 			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, q.host))
 			if n != c.object && (q.port == httpsPort && shared || n.kind == gateway && (q.port == httpsPort || namesPolicy(f))) {
@@ -217,8 +229,9 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 	})) > 0
 }
 
-// refusal gives the first of the checks that keeps the request out.
+// firstFailedCheck returns the first of the checks that refuses the request, or nil.
 func (s scene) refusal(c choice, checks []check, q request, path string) *check {
+	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
 	if c.path == acme {
 		checks = where(checks, func(c check) bool {
 			return (!c.login || c.of != nil && c.of.kind != ingress) && (c.filter != hostCertificate || q.port == httpsPort)
@@ -240,7 +253,7 @@ func (s scene) refusal(c choice, checks []check, q request, path string) *check 
 	return nil
 }
 
-// guardOf gives a check behind which a rule of the Service's namespace has put it.
+// checkProtecting returns a check that protects the Service on some rule in its own namespace, or nil if there is none.
 func (s scene) guardOf(service string) *check {
 	for _, o := range where(s.objects, func(o *object) bool { return !o.otherClass && !o.canary && strings.HasPrefix(service, o.namespace+"/") }) {
 		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acme }) {
@@ -255,12 +268,13 @@ func (s scene) guardOf(service string) *check {
 	return nil
 }
 
-// sound reports whether the object and all that it needs are valid.
+// isValid reports whether the object, and every object that it depends on, is free of mistakes.
 func (s scene) sound(o *object) bool {
 	return !slices.ContainsFunc(s.objects, func(other *object) bool { return other.mistake != nil && (other == o || o.needs(other)) })
 }
 
-// mustServe reports whether one sound rule wins and admits the request, in every reading and whichever version of a broken object is served.
+// mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins and admits it
+// for every normalization of the path, whichever versions of the invalid objects are in use.
 func (s scene) mustServe(q request) (winner choice, open bool) {
 	if q.port == httpsPort && q.serverName != q.host || q.absolute || q.proxied && q.forwardedHost != "" {
 		return winner, false
@@ -286,7 +300,8 @@ func (s scene) mustServe(q request) (winner choice, open bool) {
 	return winner, true
 }
 
-// versions gives the scene itself, and scenes in which the broken objects have an earlier version or are left out.
+// versions returns the states that the gateway may be serving: the scene itself, and variants in which the invalid objects are
+// replaced with earlier versions or omitted.
 func (s scene) versions() []scene {
 	all := []scene{s}
 	for back, more := 1, true; more; back++ {
@@ -313,14 +328,14 @@ func (s scene) withoutBrokenGateway() []scene {
 	return []scene{{s.settings, where(s.objects, func(o *object) bool { return o.kind != gateway && o.kind != httpRoute })}}
 }
 
-// serves reports whether the manual promises that the winner passes the request to its backend.
+// promisesToServe reports whether the documentation guarantees that the winning rule c passes the request to its backend.
 func (s scene) serves(c choice, q request, path string) bool {
 	checks := s.checks(c, q)
 	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.refusal(c, checks, q, path) != nil {
 		return false
 	}
 	for _, check := range where(checks, func(c check) bool { return namesPolicy(c.filter) }) {
-		// An exception need not hold for an odd spelling, or where checked paths are rewritten to the same target.
+		// A policy's exemption is not guaranteed for an unusually encoded path, or if protected paths are rewritten to the same target.
 		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
 		if c.kind == tlsRoute || s.excepts(check, path) && (rewrites || !isPlain(q.target)) || !s.sound(check.of) {
 			return false
@@ -333,7 +348,7 @@ func (s scene) serves(c choice, q request, path string) bool {
 		return false
 	}
 	for _, n := range c.neighbours {
-		// Only the namespace of the oldest Ingress can ask for certificates, and only for a host with a name.
+		// Only the namespace of the oldest Ingress can require client certificates, and only for a named host.
 		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" || n.namespace != c.namespace || !s.sound(n)
 		if n.has(appRoot) && path == "/" || n.has(hostCertificate) && refused {
 			return false
@@ -356,7 +371,7 @@ func (s scene) lostAliases(winner choice, q request, path string) (all []loser) 
 	return all
 }
 
-// newScene has the objects of a world, and the Ingresses without a host.
+// newScene combines the objects of a world (one generated scenario) with the Ingresses that have no host and thus match every request.
 func newScene(s settings, w, hostless *world) scene {
 	objects := slices.Concat(w.objects, either(w == hostless, nil, hostless.objects))
 	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.age, b.age) })

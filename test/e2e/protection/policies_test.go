@@ -9,22 +9,23 @@ import (
 	"headgate/test/kit/session"
 )
 
-// block is a check of an EdgePolicy. In runs with policies, each world has one, in the policy "guard" of both its namespaces.
+// policyBlock is one kind of access control in an EdgePolicy, for the randomized tests. Each generated scenario (a world) with
+// policies uses one block, in the policy "guard" of both its namespaces.
 type block struct {
 	name string
-	// spec is what the policy says, and objects are the manifests that it needs. $NAMESPACE is replaced.
+	// spec is the YAML of the policy's spec, and objects holds further manifests that it needs. $NAMESPACE is replaced in both.
 	spec, objects string
-	secret        string // the Secret of the world that it reads, which is edited
-	// header gives the line that somebody with a right, wrong or revoked password sends; it may be nil.
+	secret        string // the name of a Secret that the block reads and the test edits at random
+	// header returns the header line for a right, wrong or revoked credential. It is nil if the block needs no special header.
 	header func(credential) string
-	// boundHeader is header for credentials that hold only for one host.
+	// boundHeader replaces header for credentials that are valid for only one host.
 	boundHeader func(*world, request) string
-	admits      func(visit) bool
-	// quota is how many requests with a wrong or revoked password each policy lets through, in all steps together.
+	admits      func(visit) bool // reports whether the block allows a request
+	// quota is the number of requests with a wrong or revoked credential that each policy allows during the whole test.
 	quota int
 }
 
-// blocks are given to the worlds in turn. A new check joins the test with one entry, which changes no draw.
+// blocks are assigned to the worlds in rotation. Adding an entry does not change the random numbers of existing seeds.
 var blocks = []block{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
@@ -81,7 +82,7 @@ func signatureOf(c credential, body string) string {
 	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", mac.Sum(nil))
 }
 
-// withinQuota reports whether a request that has reached a backend may be one of those that the policies let through, and counts it.
+// withinQuota counts a request that reached a backend with a wrong or revoked credential, and reports whether the quota still allows it.
 func (w *world) withinQuota(q request, got outcome) bool {
 	if w.block == nil || q.password == right || q.password == none || len(got.at(application, errorPages)) == 0 {
 		return false
@@ -96,7 +97,8 @@ func hasRightPassword(v visit) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
 
-// loginCookies has a session for each namespace. A wrong one is that of another host, and a revoked one was sealed with a former secret.
+// loginCookies returns a Cookie header with an OIDC session for each namespace. The wrong credential is a session for another host,
+// and the revoked credential is a session that was encrypted with a previous secret.
 func loginCookies(w *world, q request) string {
 	var cookies []string
 	for _, namespace := range w.namespaces {
@@ -107,20 +109,20 @@ func loginCookies(w *world, q request) string {
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
 
-// policySeeds is the first seed of runs with policies.
+// policySeeds is the start of the range of seeds whose worlds use policies.
 const policySeeds = 2 * focusedSeeds
 
-// exceptedPath is open while the policy is wide.
+// exceptedPath is the path that the permissive variant of a policy exempts from its check.
 const exceptedPath = "/admin/pub"
 
-// usePolicy gives the world its policies, and the filters that name them.
+// usePolicy adds the policy "guard" to both namespaces of the world, and adds filters that reference it from an object or a rule.
 func (w *world) usePolicy(b *block) {
 	w.block = b
 	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
 	onObject, onRule := named, named
 	onObject.on, onObject.annotations = []kind{ingress, httpRoute, gateway}, pairs("headgate.io/policies", "guard")
 	onRule.on, onRule.inRule = routes, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
-	for range 3 {
+	for range 3 { // repeated, so that they are chosen more often
 		w.ofPolicies = append(w.ofPolicies, &onObject, &onRule)
 	}
 	for _, namespace := range w.namespaces {
@@ -134,11 +136,12 @@ func (w *world) policySpec(o *object) string {
 
 func namesPolicy(f *filter) bool { return f.except != "" }
 
-// excepts reports whether the policy behind a check lets a path through. In doubt it need not, as for a path with escapes or dots.
+// excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
 func (s scene) excepts(c check, path string) bool {
 	return namesPolicy(c.filter) && below(path, c.except) && s.find(edgePolicy, func(o *object) bool { return o.namespace == c.of.namespace })[0].wide
 }
 
+// isPlain reports whether a request target has no characters that servers could interpret in different ways.
 func isPlain(target string) bool {
 	return !strings.ContainsAny(target, `%;\.`) && !strings.Contains(target, "//")
 }
@@ -151,5 +154,6 @@ spec:
   group: headgate.io
   scope: Namespaced
   names: {plural: edgepolicies, kind: EdgePolicy}
-  versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+  versions: [{name: v1alpha1, served: true, storage: true,
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
 `

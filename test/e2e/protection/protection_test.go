@@ -1,12 +1,13 @@
-// Package protection_test tests the two rules of docs/security.md with randomly drawn objects, edits, restarts and requests, against
-// the real binary, nginx and API server. The oracles are written from the manual and the specifications, and use no code of the product.
+// Package protection_test checks that access control cannot be bypassed, as docs/security.md promises. It runs randomly generated
+// objects, edits, restarts and requests against the real binary, nginx and API server. The oracles, which predict the correct results,
+// follow the manual and the specifications, and use no code of the product.
 //
-// A seed draws one of two kinds of subjects:
+// Each seed generates one of two kinds of scenarios:
 //
-//   - Worlds (world_test.go) have overlapping, conflicting and broken objects, and get oddly spelled paths. They test which rule
-//     wins, and that it fails closed.
-//   - Sites (site_test.go) have simple routing, and stack many filters and policies of different owners. They test what happens within
-//     a request, by the headers and the target of everything that reaches a backend, error page, mirror or authentication server.
+//   - Worlds (world_test.go) have overlapping, conflicting and invalid objects, and receive unusually encoded paths.
+//     They test which rule wins, and that protected paths fail closed.
+//   - Sites (site_test.go) have simple routing, but combine many filters and policies. They test which headers and paths
+//     reach the backends, error pages, mirrors and authentication servers.
 package protection_test
 
 import (
@@ -35,7 +36,7 @@ var (
 
 const urlsPerStep = 8
 
-// worldsIn is the size of a run with a fresh seed. An API server takes longer to fill than a folder.
+// worldsPerSource is the number of worlds for a random seed. Creating objects in an API server is slower than writing files.
 var worldsIn = map[sourceKind]int{folder: 100, cluster: 32}
 
 func TestMain(m *testing.M) {
@@ -45,21 +46,21 @@ func TestMain(m *testing.M) {
 	}, product.Headgate))
 }
 
-// plan is one run of one daemon.
+// plan describes one test run with one daemon.
 type plan struct {
-	source sourceKind
+	source sourceKind // where the objects come from: a folder or a cluster
 	seed   uint64
-	worlds int
-	alone  bool // only the last world runs, beside world 0
+	worlds int  // the number of worlds or sites
+	alone  bool // run only the last world and world 0, which has the Ingresses without a host
 }
 
-// focusedSeeds is the first seed of focused runs. Each of their worlds mostly uses one check, and so meets the rare edits of it and of
-// its Secret. They have no world 0: a name that no object has is served by nobody.
+// focusedSeeds is the start of the range of seeds for focused runs. In those, each world mostly uses a single kind of access check, so
+// that rare edits of that check and its Secret occur too. They have no Ingresses without a host, so unknown hostnames are not served.
 const focusedSeeds = 1_000_000_000
 
 func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
 
-// The low bits of the seeds choose the settings: see settingsOf.
+// The range of a seed selects the kind of run, and its low bits select the gateway's settings (see settingsOf).
 var (
 	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
 	quickPlans = []plan{
@@ -91,17 +92,17 @@ func TestProtectedPathsStayProtected(t *testing.T) {
 	}
 }
 
-// TestProtectionWithAPIServer runs the fixed seeds that read a cluster.
+// This test reads the objects from a real API server instead of a folder.
 func TestProtectionWithAPIServer_Integration(t *testing.T) { runPlans(t, slices.Values(clusterPlans)) }
 
-// TestProtectionWithMoreSeeds runs further fixed seeds that read a folder.
+// This test runs more fixed seeds, and checks that together they exercise every feature.
 func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
 	if seen := runPlans(t, slices.Values(morePlans)); seen["seeds"] == len(morePlans) && !t.Failed() {
 		checkCoverage(t, seen)
 	}
 }
 
-// freshPlans draws seeds until the time of -for is over. Half of them are sites.
+// freshPlans yields plans with random seeds until the duration of the flag -for has passed. Half of the plans generate sites.
 func freshPlans(yield func(plan) bool) {
 	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
@@ -114,7 +115,7 @@ func freshPlans(yield func(plan) bool) {
 	}
 }
 
-// usualSize is the number of subjects for a fresh seed. A site has more objects than a world.
+// usualSize returns the number of scenarios for a random seed. It is halved for sites, which have more objects than worlds.
 func (p plan) usualSize() int { return worldsIn[p.source] / either(p.seed >= siteSeeds, 2, 1) }
 
 func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
@@ -132,7 +133,7 @@ func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
 	return seen
 }
 
-// tally counts requests by what the oracle has demanded of them.
+// tally counts events of a run by name, such as "requests" or "password refuses".
 type tally map[string]int
 
 func (t tally) add(other tally) {
@@ -143,6 +144,7 @@ func (t tally) add(other tally) {
 
 func parsePlan(t *testing.T, text string) plan {
 	t.Helper()
+	// The appended values make a missing seed invalid, and a missing world -1, which means all worlds.
 	parts := append(strings.Split(text, "/"), "-1", "-1")
 	seed, seedErr := strconv.ParseUint(parts[1], 10, 64)
 	world, worldErr := strconv.Atoi(parts[2])

@@ -8,21 +8,22 @@ import (
 	"strings"
 )
 
-// reading is how one kind of server finds its handler for a path. It returns "" if no handler runs.
+// reading models how one kind of web server normalizes a request path before it chooses a handler. The tests use these models to check
+// that no backend could interpret an allowed request as a request for a protected path.
 type reading struct {
 	server string
-	read   func(target string) string
+	read   func(target string) string // returns "" if the server would run no handler
 }
 
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
 
-// readings are those of common backends. An encoded slash that stays within its segment is written %2F.
+// readings returns the models of common backends. An encoded slash that does not separate segments stays %2F in their results.
 func (s settings) readings() []reading {
 	all := []reading{
 		nginxReading,
-		// It redirects a path that is not clean before decoding, and then decodes each segment.
+		// ServeMux redirects paths with dot segments or double slashes, and decodes the others segment by segment.
 		{"Go's ServeMux", func(p string) string { return either(p == withoutDots(mergeSlashes(p)), decodeSegments(p), "") }},
-		// It matches the path as it came, and decodes parameters only.
+		// Express matches the raw path, and decodes only route parameters.
 		{"Express", func(p string) string { return p }},
 		{"Tomcat", func(p string) string { return nginxReading.read(withoutParameters(p)) }},
 		{"IIS", func(p string) string { return withoutDots(mergeSlashes(withoutBackslashes(decode(p)))) }},
@@ -35,8 +36,8 @@ func (s settings) readings() []reading {
 	return all
 }
 
-// conceivable lists the paths that the habits of servers make of a target, in any combination. A request must be served only if
-// they all agree.
+// allNormalizations returns every path that any sequence of normalization steps can produce from target. The gateway is only required
+// to serve a request if all these paths lead to the same rule.
 func (s settings) conceivable(target string) []string {
 	habits := []func(string) string{
 		decode, decodeSegments, mergeSlashes, withoutDots, withoutParameters, withoutBackslashes,
@@ -66,8 +67,8 @@ var (
 	slashes     = regexp.MustCompile(`//+`)
 	parameters  = regexp.MustCompile(`;[^/]*`)
 	encodedDots = regexp.MustCompile(`(?i)%2e`)
-	afterTheEnd = regexp.MustCompile(`(?s)[;?\r\n].*`)
-	authority   = regexp.MustCompile(`^//+[^/]*/?`)
+	afterTheEnd = regexp.MustCompile(`(?s)[;?\r\n].*`) // some servers cut the path off at these characters
+	authority   = regexp.MustCompile(`^//+[^/]*/?`)    // some URL parsers read //a/b as the host a and the path /b
 )
 
 func withoutBackslashes(p string) string { return strings.ReplaceAll(p, `\`, "/") }
@@ -75,7 +76,7 @@ func mergeSlashes(p string) string       { return slashes.ReplaceAllString(p, "/
 func withoutParameters(p string) string  { return parameters.ReplaceAllString(p, "") }
 
 func decode(p string) string {
-	decoded, _ := url.PathUnescape(p) // "" is right for an invalid escape
+	decoded, _ := url.PathUnescape(p) // an invalid escape gives "", which means that no handler runs
 	return decoded
 }
 
@@ -109,13 +110,13 @@ func withoutDots(p string) string {
 	return strings.Join(kept, "/")
 }
 
-// plainHost is the name that a backend makes of a Host header.
+// normalizeHost returns a Host header in lower case, without a port or a trailing dot.
 func plainHost(header string) string {
 	name, _, _ := strings.Cut(strings.ToLower(header), ":")
 	return strings.TrimSuffix(name, ".")
 }
 
-// below reports whether the path is the prefix or lies below it, segment by segment.
+// hasPathPrefix compares whole segments: /a is a prefix of /a and /a/b, but not of /ab.
 func below(p, prefix string) bool {
 	return strings.HasPrefix(p+"/", strings.TrimSuffix(prefix, "/")+"/")
 }

@@ -9,14 +9,16 @@ import (
 	"strings"
 )
 
+// This file generates random requests for a world, which is one randomly generated set of routes with access control.
 const (
 	edgeAddress                     = "127.0.0.1"
 	httpPort, httpsPort, streamPort = 80, 443, 8443
 
+	// These are client IPs. All allow-lists contain office, some contain guest, and none contains outsider.
 	office, guest, outsider = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 	trustedProxy            = "127.0.0.9"
 
-	allRealms = "one.two.global" // the session of members
+	allRealms = "one.two.global" // a session that every realm of the fake authentication server accepts
 )
 
 type credential string
@@ -25,10 +27,10 @@ const (
 	none    credential = ""
 	right   credential = "right"
 	wrong   credential = "wrong"
-	revoked credential = "revoked" // that of a former member, whom a Secret may or may not admit
+	revoked credential = "revoked" // belongs to a former user, whom a Secret may or may not still list
 )
 
-// protocol is how a client speaks. The zero value is plain HTTP/1.1.
+// protocol is the protocol of a request. The zero value is plain HTTP/1.1.
 type protocol int
 
 const (
@@ -39,26 +41,27 @@ const (
 
 type request struct {
 	protocol     protocol
-	headers      []string // further lines of the head
+	headers      []string // extra header lines
 	body         string
 	port         int
 	method       string
-	host, target string // host is the plain name; target is the path as it is sent
-	hostHeader   string // a spelling of host, or another name if the request line has the host
-	absolute     bool   // the request line has the host
-	serverName   string // of the TLS handshake
-	beta         bool
+	host, target string // host is normalized; target is the path exactly as it is sent
+	hostHeader   string // a variant of host, or a different name if absolute is set
+	absolute     bool   // the request line has an absolute URL with host
+	serverName   string // the SNI name
+	beta         bool   // send X-Beta, which some rules and canaries match
 
-	client                string
-	proxied               bool // it comes through the trusted proxy
+	client                string // the client IP
+	proxied               bool   // the request comes through the trusted proxy
 	password, certificate credential
-	cookie, session       string // the session names the realms that it is valid for
-	tunnel                bool   // it has a header that a snippet bans
+	cookie, session       string // the cookie's name, and its value, which lists the valid realms
+	tunnel                bool   // send CF-Connecting-IP, which one nginx snippet denies
 	forwardedHost         string
-	ofPolicy              string // the header that stands for the password
+	ofPolicy              string // the header line with the credential for the world's EdgePolicy
 }
 
-// spellings write a path in another way, which some backends read as the same path and others do not.
+// pathDisguises rewrite a path so that some backends still read it as the same path, while others do not. They use dot segments,
+// suffixes, unusual separators, upper case and percent-encoding.
 var spellings = []func(w *world, path string) string{
 	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.up() + p },
 	func(w *world, p string) string { return w.lengthen("/admin/pub") + w.up() + w.up() + p },
@@ -82,12 +85,12 @@ var spellings = []func(w *world, path string) string{
 	},
 }
 
-// up is a segment that leads to the parent.
+// parentSegment returns a random encoding of "/..".
 func (w *world) up() string {
 	return pick(w, "/..", "/..", "/..", "/%2e%2e", "/.%2E", "%2f..", "%2f..", "/..;", `\..`, "/%252e%252e")
 }
 
-// atSlash replaces the last slash, or the one before it. The path keeps its first character.
+// replaceSlash replaces the last slash of a path, or sometimes the one before it. The result still starts with a slash.
 func (w *world) atSlash(p, with string) string {
 	i := strings.LastIndex(p, "/")
 	if i > 0 && w.oneIn(4) {
@@ -96,7 +99,8 @@ func (w *world) atSlash(p, with string) string {
 	return either(i == 0 && with[0] != '/', "/", p[:i]) + with + p[i+1:]
 }
 
-// drawRequests aims at the rules of present and earlier versions. Several people ask for each URL, one after the other.
+// drawRequests returns random requests for the rules of the world's objects, including their previous versions. It prefers objects
+// that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var aims []*object
 	for _, o := range w.routing() {
@@ -105,14 +109,15 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 			aims = append(aims, o, o)
 		}
 	}
-	all, w.signedIn = w.signedIn, nil // they meet this step's edits
+	all, w.signedIn = w.signedIn, nil // repeat the previous step's logins, whose cached results may now be outdated
 	for range urlsPerStep {
 		aim := pick(w, aims...)
 		q := w.drawURL(aim)
 		q.proxied = trustsProxy && w.oneIn(2)
 		people := w.people(q)
 		if slices.ContainsFunc(aim.filters, func(f *filter) bool { return f.login || namesPolicy(f) }) {
-			// One connection leads to one worker. It shares the first result, remembers it the second time, and then answers from its memory.
+			// Send these requests three times in all, to the same nginx worker. The first fills the shared cache of authentication results, the
+			// second fills the worker's own cache, and the third is answered from there.
 			signedIn := where(people, func(p request) bool { return p.session == allRealms })
 			all, w.signedIn = slices.Concat(all, signedIn, signedIn), append(w.signedIn, signedIn...)
 		}
@@ -125,6 +130,7 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	return all
 }
 
+// drawURL returns a request without credentials for a random rule of the object, with random variations of its host and path.
 func (w *world) drawURL(o *object) request {
 	r := pick(w, o.rules...)
 	q := request{port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4)}
@@ -143,6 +149,7 @@ func (w *world) drawURL(o *object) request {
 		q.absolute = q.hostHeader == other || q.hostHeader == publicHost
 	}
 
+	// Turn a regular expression into a path that matches it.
 	q.target = strings.NewReplacer("/.*", w.lengthen("/7"), "[^/]+", "v1", "/[0-9]+$", w.lengthen("/7")).Replace(r.path)
 	switch {
 	case r.path == "/" && r.match != exact:
@@ -156,8 +163,8 @@ func (w *world) drawURL(o *object) request {
 	return q
 }
 
-// people are a member with all credentials, the same without a session who might inherit a cached verdict, a stranger, a former
-// member, and somebody with some of each.
+// asEachUser returns the request as five users would send it: a member with all credentials, the same member without a session (who
+// must not profit from a cached login), a stranger, a former member, and a user with a random mix of credentials.
 func (w *world) people(q request) []request {
 	member := q
 	member.client, member.password, member.certificate = office, right, right
@@ -188,7 +195,7 @@ func (w *world) people(q request) []request {
 	return all
 }
 
-// text is the request as it is sent.
+// text returns the request in HTTP/1.1 wire format. A direct client always forges X-Forwarded-For and Remote-User.
 func (q request) text(id string) string {
 	lines := []string{
 		fmt.Sprintf("%s %s%s HTTP/1.1", q.method, either(q.absolute, "http://"+q.host, ""), q.target),

@@ -8,25 +8,28 @@ import (
 	"sync"
 )
 
-// scene is the objects that may decide about the requests of one world, each in one version, the oldest first.
+// This file is a reference model of the gateway's routing, which the randomized tests compare with the real gateway. An object with a
+// mistake is invalid, so the gateway may still serve its last good version. A lower age means an older object.
+//
+// scene holds the gateway's settings and all objects that can affect a request, sorted from oldest to newest.
 type scene struct {
 	settings
 	objects []*object
 }
 
-// choice is a rule that may win a request. Its object is nil if no rule matches.
+// choice is a rule that may win the routing of a request. Its object is nil if no rule matches.
 type choice struct {
 	*object
 	rule
-	neighbours []*object // the Ingresses of the host, or the Gateway
+	neighbours []*object // all Ingresses of the same host, or the route's Gateway
 	losers     []loser
 	unsure     bool // the manual does not say whether the request is served
 }
 
-// loser is a rule that would get the request, had it not lost a conflict.
+// loser is a matching rule that lost a conflict. If it has access control, the gateway may have to reject the request.
 type loser struct {
 	choice
-	surely bool // it is at least as specific as the winner
+	surely bool // it is at least as specific as the winner, so it would certainly have got the request
 }
 
 func (s scene) find(k kind, keep func(*object) bool) []*object {
@@ -37,7 +40,7 @@ func (s scene) ingressesOf(name string) []*object {
 	return s.find(ingress, func(o *object) bool { return !o.canary && slices.Contains(o.hosts, name) })
 }
 
-// route gives the winner by the usual precedence. Where the manual leaves a choice, it gives each possible one.
+// route returns the rule that wins a request. If the manual allows several results, it returns all of them.
 func (s scene) route(q request, path string) []choice {
 	gateways := s.find(gateway, func(o *object) bool { return covers(q.host)(o.hosts[0]) })
 	if q.port == streamPort {
@@ -51,7 +54,7 @@ func (s scene) route(q request, path string) []choice {
 	if (name != q.host || isAlias) && len(s.find(ingress, func(o *object) bool {
 		return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(q.host))
 	})) > 0 {
-		byIngress = append(byIngress, choice{}) // a canary without a main Ingress may or may not make a host
+		byIngress = append(byIngress, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
 	}
 	if len(gateways) == 0 {
 		return byIngress
@@ -59,7 +62,7 @@ func (s scene) route(q request, path string) []choice {
 	edge := gateways[0]
 	choices := s.routeBoth(q, path, edge, byIngress)
 	if edge.mistake != nil && slices.ContainsFunc(edge.versions(), func(o *object) bool { return o.wide != edge.wide }) {
-		// A broken Gateway may admit the routes that its last good version admits.
+		// An invalid Gateway may still use the allowedRoutes of its last good version.
 		earlier := *edge
 		earlier.wide = !edge.wide
 		choices = append(choices, s.routeBoth(q, path, &earlier, byIngress)...)
@@ -76,7 +79,7 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 			return (edge.wide || o.namespace == edge.namespace) && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
-	// A route without a host name comes after the wildcard, or has the wildcard of its listener.
+	// A route without hostnames may either inherit its listener's wildcard or rank below that wildcard, so allow both.
 	byRoute := []choice{routeRules(q, path, edge, routesOf(q.host), routesOf(edge.hosts[0], ""))}
 	if len(routesOf("")) > 0 {
 		byRoute = append(byRoute, routeRules(q, path, edge, routesOf(q.host), routesOf(edge.hosts[0]), routesOf("")))
@@ -84,8 +87,9 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 	rivals := routesOf(name)
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
 	switch {
-	case name == "": // the listener has the name
-		// A protected Ingress that has lost its wildcard closes the names with several labels, too (docs/design/0025-protection.md).
+	case name == "": // no Ingress names this host, so the Gateway's listener gets it
+		// An Ingress wildcard matches only one label. But if a protected Ingress loses its wildcard to the Gateway, names with several
+		// labels may fail closed too (docs/design/0025-protection.md).
 		for i := range byRoute {
 			for _, lost := range where(s.routeIngresses(edge.hosts[0], path), func(c choice) bool { return c.object != nil }) {
 				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
@@ -97,7 +101,7 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 	case len(rivals) == 0:
 		return byIngress
 	case isAlias && rivals[0].age < s.ingressesOf(name)[0].age:
-		return unsure(append(byIngress, byRoute...)) // the alias of a host that is lost
+		return unsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias:
 		return unsure(byIngress)
 	case rivals[0].age > s.ingressesOf(name)[0].age:
@@ -106,7 +110,7 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
 		byRoute = unsure(byRoute)
 	case q.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
-		byRoute = unsure(byRoute) // an Ingress that has lost its host still shapes the handshake
+		byRoute = unsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
 	}
 	return against(byRoute, byIngress)
 }
@@ -125,12 +129,13 @@ func unsure(choices []choice) []choice {
 	return choices
 }
 
-// covers reports whether a host name of an object may be meant for the host.
+// covers returns a predicate that reports whether an object's hostname, which may be a wildcard or empty, could match host.
 func covers(host string) func(string) bool {
 	return func(name string) bool { return strings.HasSuffix(host, strings.TrimPrefix(name, "*")) }
 }
 
-// ingressHost finds the host of Ingress rules that serves a name: the name itself, the oldest alias, a wildcard for one label, or "".
+// ingressHost returns the host of the Ingress rules that serve a request's host. It tries the exact name, the oldest Ingress with a
+// matching server-alias, a wildcard for one label, and finally "".
 func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	if len(s.ingressesOf(host)) > 0 {
 		return host, false
@@ -146,7 +151,7 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	return "", false
 }
 
-// against adds the rules of the other API, which has lost the host.
+// withLosers records the matching rules of the API (Ingress or Gateway API) that lost the hostname to the winner c.
 func (c choice) against(others []choice) choice {
 	for _, l := range others {
 		if c.object == nil || l.object == nil {
@@ -157,7 +162,7 @@ func (c choice) against(others []choice) choice {
 		}
 		order, plain := cmp.Compare(l.rank(), c.rank()), !patterns(c) && !patterns(l)
 		if plain && order < 0 && l.match != fallback {
-			continue // a more specific open rule stays open
+			continue // a less specific loser does not affect the winner
 		}
 		specific := plain && (order > 0 || order == 0 && c.method == "" && !c.beta) || c.path == "/" && c.match == prefix && l.path != "/"
 		c.losers = append(append(slices.Clip(c.losers), loser{l, specific && len(others) == 1}), doubtful(l.losers)...)
@@ -172,7 +177,8 @@ func doubtful(losers []loser) (all []loser) {
 	return all
 }
 
-// rank orders paths as both specifications do. Regular expressions stand where the manual puts them for HTTPRoutes.
+// rank returns a rule's precedence: exact paths beat regular expressions, prefixes and the default backend, in that order. Within one
+// type, the longer path wins. The specifications leave regular expressions open, so their position follows the manual.
 func (r rule) rank() int {
 	return 1000*slices.Index([]match{fallback, prefix, regex, exact}, r.match) + len(r.path)
 }
@@ -183,7 +189,8 @@ func (r rule) matchesPlainly(path string) bool {
 
 var compiled sync.Map
 
-// matches uses Go's regular expressions, which agree with PCRE on all that is drawn. For a backend, a line feed is a character like any other.
+// matchesRegex uses Go's regexp, which agrees with PCRE on all generated patterns. (?s) lets "." match a line feed, because backends
+// treat it as an ordinary character.
 func matches(pattern, path string) bool {
 	re, ok := compiled.Load(pattern)
 	if !ok {
@@ -192,8 +199,10 @@ func matches(pattern, path string) bool {
 	return re.(*regexp.Regexp).MatchString(path)
 }
 
-// routeRules tries the HTTPRoutes of one host name after the other. Of equal matches, the oldest and then the first wins.
+// routeRules returns the best matching HTTPRoute rule. byName groups the routes by hostname, most specific first, and the first group
+// with a match decides. Ties go to the oldest route, and then to its first rule.
 func routeRules(q request, path string, edge *object, byName ...[]*object) (best choice) {
+	// The path counts most, then a method match, then a header match.
 	score := func(r rule) int { return r.rank()*4 + either(r.method != "", 2, 0) + either(r.beta, 1, 0) }
 	var refused []choice
 	for _, objects := range byName {
@@ -216,11 +225,11 @@ func routeRules(q request, path string, edge *object, byName ...[]*object) (best
 	return best.besideRefused(refused)
 }
 
-// turnsHost reports whether an Ingress has the paths of its host read as regular expressions.
+// enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
 func (o *object) turnsHost() bool { return o.hasPatterns() || o.has(rewriteTarget) }
 
-// routeIngresses matches the paths of one host. An Ingress that is broken, or has lost a path, may or may not turn the paths of its
-// neighbours into regular expressions.
+// routeIngresses returns the possible winners among the Ingresses of one host. If an Ingress that enables regular expressions is
+// invalid or has lost a conflict, it is unspecified whether it affects the other Ingresses, so both results are included.
 func (s scene) routeIngresses(name, path string) []choice {
 	all := s.ingressesOf(name)
 	turning := where(all, (*object).turnsHost)
@@ -249,7 +258,8 @@ func (o *object) sharesPath(other *object) bool {
 	})
 }
 
-// routePaths reads paths as regular expressions if their Ingress is in the namespace of one that turns the host, or younger.
+// routePaths matches a path against the Ingresses of a host. An Ingress's paths count as regular expressions if it shares a namespace
+// with one of regexEnablers, or is newer than one of them.
 func routePaths(all, turning []*object, path string) []choice {
 	isTurned := func(o *object) bool {
 		return o.turnsHost() || slices.ContainsFunc(turning, func(t *object) bool { return t.namespace == o.namespace || t.age < o.age })
@@ -268,20 +278,21 @@ func routePaths(all, turning []*object, path string) []choice {
 		}
 	}
 	choices := append(best(plain, rule.rank), best(patterns, length)...)
-	// Beside a default backend, an Exact "/" may match only itself, unless its own Ingress has checks and asks for regular expressions.
+	// As a regular expression, an Exact "/" matches every path. If there is a default backend, the gateway may limit it to "/" instead,
+	// unless its own Ingress has access control and enables regular expressions.
 	rest := where(patterns, func(c choice) bool {
 		return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() && c.turnsHost()
 	})
 	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, best(rest, length)...)
 	}
-	// The manual does not say whether a protected Exact "/" takes other paths from a broken default backend that has checks, too.
+	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
 	if path != "/" && slices.ContainsFunc(patterns, func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }) {
 		for i, c := range choices {
 			choices[i].unsure = c.unsure || c.match == exact && c.path == "/"
 		}
 	}
-	// A regular expression can also lose against an older path that is none, and that does not match this request.
+	// A regular expression can lose a conflict to an older literal path with the same text. Then no rule may match the request.
 	for _, c := range best(patterns, length) {
 		if slices.ContainsFunc(all, func(o *object) bool {
 			return !isTurned(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
@@ -295,7 +306,8 @@ func routePaths(all, turning []*object, path string) []choice {
 	return choices
 }
 
-// best keeps the rules of the highest rank. Of those with the same path and type, the oldest wins.
+// highestRanked returns the rules with the highest rank. Among rules with the same path and type, the oldest wins and the others are
+// recorded as its losers.
 func best(matching []choice, rank func(rule) int) (winners []choice) {
 	slices.SortStableFunc(matching, func(a, b choice) int { return cmp.Compare(rank(b.rule), rank(a.rule)) })
 	for _, c := range matching {
