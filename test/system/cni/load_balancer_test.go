@@ -14,7 +14,12 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// A Service gets addresses into its status, and a client behind a router reaches its pods there by TCP and UDP.
+// TestLoadBalancers checks that a LoadBalancer Service gets addresses from headgate's pool, and that a client behind a router reaches
+// its pods over TCP and UDP. The test uses these Services:
+//   - "dns" is an ordinary dual-stack Service.
+//   - "theirs" has an address from another controller, so headgate must leave its status alone.
+//   - "nodes" requests a fixed address, and is reached through NodePorts.
+//   - "clash" requests the address of "dns", and must wait until that address is free.
 func TestLoadBalancers(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	pods, services := l.Pods(), l.API.Client.CoreV1().Services("default")
@@ -26,7 +31,8 @@ func TestLoadBalancers(t *testing.T) {
 apiVersion: v1
 kind: Service
 metadata: {name: %s, annotations: {%s}}
-spec: {type: LoadBalancer, selector: {app: web}, ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}], %s}`,
+spec: {type: LoadBalancer, selector: {app: web},
+  ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}], %s}`,
 			name, annotations, spec))
 	}
 	await := func(pattern string, read func() (string, error)) {
@@ -38,6 +44,7 @@ spec: {type: LoadBalancer, selector: {app: web}, ports: [{name: t, port: 80, tar
 			return nil
 		})
 	}
+	// awaitStatus waits until the Service's status lists exactly these pairs of IP address and ipMode.
 	awaitStatus := func(name, want string) {
 		t.Helper()
 		await("^"+want+"$", func() (string, error) {
@@ -65,7 +72,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 		await(pattern, func() (string, error) { return edge.Headgate(arguments...) })
 	}
 
-	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // the first address is that of the edge host
+	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // 10.50.0.101 is skipped: it is the edge host's own address
 	for name, ours := range map[string]bool{"dns": true, "theirs": false} {
 		if s, err := services.Get(t.Context(), name, metav1.GetOptions{}); err != nil || snapshot.FromService(s).LoadBalancer.Status.Ours != ours {
 			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, s.ManagedFields, err)
@@ -77,7 +84,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 		l.Client.AwaitAnswers("tcp", address+":80", pods...)
 		l.Client.AwaitAnswers("udp", address+":53", pods...)
 	}
-	l.Client.AwaitAnswers("tcp", "10.50.0.101:5432", pods...)
+	l.Client.AwaitAnswers("tcp", "10.50.0.101:5432", pods...) // the port from the ingress-nginx ConfigMap "tcp"
 	awaitOutput(`default/dns +10.50.0.102 +80/tcp +3/3 +kernel +\d+ +[1-9]\d+ +serving`, "services")
 	awaitOutput(`^BACKEND +routed to default/dns/53#udp6`, "explain", "udp://[fd00:50::200]:53")
 	await(`headgate_service_connections_total\{address="10.50.0.102".*"udp"\} [1-9]`, func() (string, error) {
@@ -93,7 +100,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	pods[0].SetReady(corev1.ConditionFalse)
 	l.Client.AwaitAnswers("udp", "10.50.0.102:53", pods[1:]...)
 
-	// The address goes to the Service that waits for it, whose source ranges keep the client out.
+	// Once "dns" is deleted, "clash" gets its address. The source ranges of "clash" admit the router, but not the client.
 	balancer("clash", "", "loadBalancerIP: 10.50.0.102, loadBalancerSourceRanges: [10.50.0.1/32]")
 	l.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: dns}")
 	awaitStatus("clash", "10.50.0.102 Proxy")

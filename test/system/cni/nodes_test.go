@@ -13,7 +13,10 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// evict ends a pod with a preStop hook that lasts until the edge host has the given peers.
+// This file tests how an edge host updates its routes to pods when nodes and pods change. AwaitPeers waits for the node and the path of
+// each endpoint, as in "n1 route, n2 route". Expect takes the name of a step and the number of requests that may have failed in it.
+
+// evictPod terminates a pod gracefully. The pod keeps serving until the edge host has only the remaining endpoints.
 func evict(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.Traffic, peers string) {
 	t.Helper()
 	pod.Evict(func() {
@@ -22,7 +25,8 @@ func evict(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.Tra
 	})
 }
 
-// Calico lends addresses of one node's block to another node. Through the block's owner such a pod does not answer.
+// Calico can give a pod an address from another node's address block. The route for that block then leads to the wrong node, so the
+// edge host needs an extra route for the single pod.
 func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
 	edge := l.Local.AddEdge(brisk)
@@ -67,11 +71,11 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 
 	remove()
 	expect("a node is removed", twoRouted)
-	node.Join(3)
+	node.Join(3) // the number selects the podCIDR
 	node.AddPod()
 	expect("it is added again", allRouted)
 
-	remove() // podCIDRs are immutable
+	remove() // a Node's podCIDR is immutable, so the Node must be recreated
 	node.Join(7)
 	node.AddPod()
 	expect("it gets another podCIDR", allRouted)
@@ -81,7 +85,8 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 	expect("a new node gets its podCIDR", "n1 route, n2 route, n4 route")
 }
 
-// A host that loses most nodes at once is probably the one at fault: it keeps its peers, and the VIP moves.
+// If an edge host cannot reach most nodes, the fault is probably its own. The host must therefore keep its endpoints and routes, which
+// its report calls "frozen", and hand the virtual IP address (VIP) to the other host.
 func TestAnEdgeHostLosesMostNodes(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
 	vip, key := l.Local.IPv4(200), filepath.Join(t.TempDir(), "gossip.key")
@@ -105,7 +110,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 		return nil
 	})
 	traffic := l.StartTraffic(vip, "web")
-	traffic.AwaitPods(first.IPv4, l.Pods()...) // never from the VIP
+	traffic.AwaitPods(first.IPv4, l.Pods()...) // the pods must see the host's own address, not the VIP
 	traffic.Expect("two hosts serve", 0)
 
 	l.Nodes[1].Ignore(first.Host)
@@ -124,5 +129,5 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	l.Nodes[2].Accept()
 	first.AwaitPeers("web", allRouted)
 	traffic.AwaitPods(first.IPv4, l.Pods()...)
-	traffic.Expect("it has them back", 0)
+	traffic.Expect("the first host reaches all nodes again", 0)
 }

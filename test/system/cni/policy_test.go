@@ -14,13 +14,15 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// A policy closes the pods of one Service, while the other pods of their nodes answer. The rule that admits the proxy is not enough for a
-// load balancer, whose connections come from the service address.
+// A simulated NetworkPolicy blocks the pods of one Service, while other pods on the same nodes respond. headgate must report the
+// blocked Service, and suggest the policy rules that would fix it. Two rules are needed: nginx connects from the edge host's address,
+// while the connections of a LoadBalancer Service come from that Service's own address.
 func TestAPolicyBlocksOneService(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
 	closed := []*cnilab.Pod{l.Nodes[0].AddPod(), l.Nodes[1].AddPod()}
 	address := l.Local.IPv4(150)
 	exposePods(t, l, "shop", closed)
+	// admitOnly makes the pods drop all packets except those from the sources and from their own node.
 	admitOnly := func(sources ...netip.Addr) {
 		for _, p := range closed {
 			p.Shell("nft add table inet fault")
@@ -32,6 +34,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 	admitOnly()
 	edge := l.Local.AddEdge(brisk + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}", address))
 	edge.Start().AwaitPeers("web", allRouted)
+	// awaitStates waits until headgate reports these states for the Service "shop", as probed from each of the two source addresses.
 	awaitVerdicts := func(fromHost, fromAddress reach.ServiceState) {
 		t.Helper()
 		want := []string{

@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// One host has the Lease, the other one the address.
+// A Gateway's condition Programmed may be True only if the host that holds its virtual IP address (VIP) serves its current version.
+// Here, one edge host ("writer") writes the status, while another host ("holder") holds the VIP.
 func TestProgrammedWaitsForTheHolderOfTheVIP(t *testing.T) {
 	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
 	l.API.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
@@ -40,6 +41,7 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, key, l.Local.IP
 	const gateway = head + "Gateway\nspec: {gatewayClassName: web, listeners: [{name: http, protocol: HTTP, port: %d}]}"
 	l.API.Apply(t, roles+head+"GatewayClass\nspec: {controllerName: headgate.io/ingress}"+fmt.Sprintf(gateway, 80)+
 		head+"HTTPRoute\nspec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}")
+	// awaitProgrammed waits until the status or the message of the condition contains want.
 	await := func(want string) {
 		t.Helper()
 		l.Await(func() error {
@@ -60,6 +62,7 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, key, l.Local.IP
 	await("the VIP process does not answer")
 	holder.Start()
 	writer.StartVIP()
+	// Drain the writer, so that the VIP ends up on the holder.
 	l.Await(func() error {
 		text, err := writer.Headgate("drain")
 		if !strings.Contains(text, "owns no VIP") || !strings.Contains(fmt.Sprint(holder.Namespace.Addresses(t, "eth0")), vip.String()) {
@@ -70,7 +73,7 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, key, l.Local.IP
 	await("True")
 	l.Client.AwaitAnswers("tcp", vip.String()+":80", l.Pods()...)
 
-	holder.Daemon.Stop(syscall.SIGKILL) // its nginx goes on
+	holder.Daemon.Stop(syscall.SIGKILL) // its nginx keeps serving, but cannot learn of the new port
 	l.API.Apply(t, fmt.Sprintf(gateway, 8080))
 	await("edge host holder, but its daemon does not answer")
 	holder.StartDaemon()

@@ -15,17 +15,21 @@ import (
 
 var allWalls = flag.Bool("all-firewalls", false, "run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
 
-// debianTree is a Debian with the firewalls, from the cache or made now. It is never booted, and nothing is installed on this machine.
+// debianRootFS returns a cached Debian root file system that contains ufw and firewalld. The firewall tests run those programs in a
+// chroot, so nothing has to be installed on the test machine.
 func debianTree(t *testing.T) string {
 	t.Helper()
-	tree, err := debian.Tree(t.Context(), debian.Installed, "ufw", "firewalld", "dbus") // firewalld has StrictForwardPorts since 2.3
+	// The tests need firewalld 2.3 or later, for the option StrictForwardPorts.
+	tree, err := debian.Tree(t.Context(), debian.Installed, "ufw", "firewalld", "dbus")
 	product.Must(t, err)
 	return tree
 }
 
-// enterDebian gives the host a copy of the tree as its root, in a mount namespace of its own, and starts D-Bus there.
+// enterDebian makes the host run all later commands in a writable overlay of rootFS, in a separate mount namespace.
+// It also starts D-Bus there, which firewalld needs.
 func (h *walledHost) enterDebian(t *testing.T, tree string) {
 	t.Helper()
+	// The script's arguments are a temporary folder ($0), rootFS ($1), the folder with the hosts' files ($2) and the headgate binary ($3).
 	const script = `mount -t tmpfs none "$0"; cd "$0"; mkdir upper work root
 		mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" none root
 		mount -t proc none root/proc; mount --bind /dev root/dev
@@ -39,15 +43,17 @@ func (h *walledHost) enterDebian(t *testing.T, tree string) {
 		}
 		root, _ := os.Readlink("/proc/" + pid + "/root")
 		_, err := os.Stat("/proc/" + pid + "/root/run/dbus/system_bus_socket")
-		return err == nil && root != "/" // before the chroot, that is the socket of this machine
+		return err == nil && root != "/" // before the chroot, the path leads to the test machine's own socket
 	})
 	h.enter = []string{"nsenter", "--target", pid, "--net", "--mount", "--root", "--wd", "env", "-i", "PATH=/usr/sbin:/usr/bin"}
 }
 
-// startFirewalld starts it as its unit does, in the strict mode and with the interface in another zone than the default one.
+// startFirewalld starts firewalld as its systemd unit would. It turns StrictForwardPorts on, and puts the interface into a zone other
+// than the default, so that the fixes that `headgate doctor` prints must handle both.
 func (h *walledHost) startFirewalld(t *testing.T) {
 	t.Helper()
-	h.sh(t, "sed -i 's/^StrictForwardPorts=no/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf; grep -q ^StrictForwardPorts=yes /etc/firewalld/firewalld.conf")
+	h.sh(t, "sed -i 's/^StrictForwardPorts=no/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf; "+
+		"grep -q ^StrictForwardPorts=yes /etc/firewalld/firewalld.conf")
 	h.sh(t, "firewall-offline-cmd --zone=dmz --add-interface="+viplab.Interface)
 	daemon := h.Run(t, "firewalld", append(h.enter, "firewalld", "--nofork", "--nopid", "--log-target=console")...)
 	product.Until(t, "firewalld runs", func() bool {

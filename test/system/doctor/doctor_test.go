@@ -1,5 +1,5 @@
-// Package doctor runs `headgate doctor` on hosts in network namespaces that have real faults, such as a wrong gossip key, a VIP that
-// another machine uses, or a path with a small MTU.
+// Package doctor runs the diagnostic command `headgate doctor` on hosts in network namespaces that have real faults. Examples are a
+// wrong key for the gossip between hosts, a virtual IP address (VIP) that another machine uses, and a path with a small MTU.
 package doctor
 
 import (
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	product.Main(m, &binary)
 }
 
-// edge is a host that shares the VIP.
+// edge is one of two headgate hosts that share the VIPs.
 type edge struct {
 	*netns.Namespace
 	address, dir string
@@ -43,11 +43,11 @@ const (
 	vip6  = "2001:db8:9::100"
 )
 
-// network is edge1 and edge2, and a machine that is none of them.
+// newNetwork creates a LAN with two configured edge hosts and an unrelated machine. It starts no process.
 func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Helper()
 	product.LookAt(t, "vip")
-	t.Parallel() // most of the time they wait for answers that do not come
+	t.Parallel() // the tests mostly wait for timeouts
 	lan := netns.NewLAN(t)
 	host := func(number int) *edge {
 		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", number), t.TempDir()}
@@ -67,6 +67,7 @@ func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	return edge1, edge2, other
 }
 
+// configure writes headgate.yaml. extraGossipFields is appended to the section "gossip", and must start with a comma unless it is empty.
 func (e *edge) configure(t *testing.T, more string, vips ...string) {
 	t.Helper()
 	quoted := `"` + strings.Join(vips, `", "`) + `"`
@@ -92,7 +93,7 @@ func (e *edge) command(t *testing.T, out *bytes.Buffer, args ...string) *exec.Cm
 	return cmd
 }
 
-// shares runs the VIP process until the test ends, and returns once it gossips.
+// startVIPProcess runs `headgate vip run` until the test ends, and waits until it responds on its socket.
 func (e *edge) shares(t *testing.T) {
 	t.Helper()
 	var out bytes.Buffer
@@ -103,7 +104,7 @@ func (e *edge) shares(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // what it said is shown
+		_ = cmd.Wait() // the cleanup logs the output if the test fails
 	}()
 	t.Cleanup(func() {
 		_ = cmd.Process.Signal(os.Interrupt)
@@ -118,7 +119,7 @@ func (e *edge) shares(t *testing.T) {
 	})
 }
 
-// doctor gives the lines of an area.
+// runDoctor runs `headgate doctor`, checks its exit code, and returns the report's lines for the given areas, such as "gossip".
 func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 	t.Helper()
 	var out bytes.Buffer
@@ -135,7 +136,7 @@ func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	if (err == nil) != (report.Count(doctor.Fail) == 0) {
-		t.Errorf("exit code of %v with %d lines to mend", err, report.Count(doctor.Fail))
+		t.Errorf("the exit status %v does not fit a report with %d failures", err, report.Count(doctor.Fail))
 	}
 	var lines []doctor.Line
 	for _, l := range report.Lines {
@@ -148,7 +149,7 @@ func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 	return lines
 }
 
-// listing prints each line as "verdict message -> fix".
+// formatLines formats each line as "verdict message -> fix".
 func listing(lines []doctor.Line) string {
 	var all []string
 	for _, l := range lines {
@@ -157,17 +158,17 @@ func listing(lines []doctor.Line) string {
 	return strings.Join(all, "\n")
 }
 
-// matches reports whether the listing of a line holds all parts of want, split at "…".
+// lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…".
 func matches(l doctor.Line, want string) bool {
 	return !slices.ContainsFunc(strings.Split(want, "…"), func(part string) bool { return !strings.Contains(listing([]doctor.Line{l}), part) })
 }
 
-// says wants a line that matches each.
+// assertLines checks that each pattern matches some line, and that every reported failure comes with a fix.
 func says(t *testing.T, lines []doctor.Line, want ...string) {
 	t.Helper()
 	for _, l := range lines {
 		if l.Verdict == doctor.Fail && l.Fix == "" {
-			t.Errorf("nothing mends %q", l.Message)
+			t.Errorf("the failure %q has no fix", l.Message)
 		}
 	}
 	for _, w := range want {
@@ -200,7 +201,7 @@ func TestTwoHostsThatAgree(t *testing.T) {
 		"ok 2001:db8:9::100 is in the network 2001:db8:9::/64 of eth0", "ok nobody has 2001:db8:9::100",
 		"ok this user has CAP_NET_ADMIN, CAP_NET_RAW",
 	)
-	// Its own process knows the members; nobody has a proxy, so nobody takes the VIP.
+	// Once the local VIP process runs, doctor reports the members that this process knows. No host runs a proxy, so none takes the VIP.
 	edge1.shares(t)
 	var own []doctor.Line
 	product.Until(t, "the hosts are members", func() bool {
@@ -234,7 +235,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	says(t, edge1.doctor(t, "gossip"), "fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
-	if err := os.Chmod(key, 0o644); err != nil { //nolint:gosec // that is what is tested
+	if err := os.Chmod(key, 0o644); err != nil { //nolint:gosec // doctor must report this mode
 		t.Fatal(err)
 	}
 	says(t, edge1.doctor(t, "gossip"), "fail …has mode 0644, so that others can read")
@@ -250,12 +251,12 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 		"fail 2001:db8:9::100 is taken: the machine with the hardware address "+mac)
 	other.RemoveAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 
-	// A peer may have it, and is known by its hardware address.
+	// It is no fault if the other edge host holds the VIP. doctor recognizes that host by its MAC address.
 	edge2.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 	says(t, edge1.doctor(t, "vip"), "ok 10.9.0.100 is at 10.9.0.12 (hardware address "+edge2.HardwareAddr(t, iface).String()+")")
 	edge2.RemoveAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 
-	// Or this host, whose process is dead.
+	// It is a fault if this host holds the VIP while its VIP process is not running.
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 	says(t, edge1.doctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip cleanup, or ip address del 10.9.0.100/32 dev eth0")
 }
@@ -275,6 +276,6 @@ func TestTheWayCarriesNoLargePackets(t *testing.T) {
 	if err := edge2.Netlink().LinkSetMTU(edge2.Link(t, iface), 1380); err != nil {
 		t.Fatal(err)
 	}
-	// The kernel leaves room for the tag of a VLAN: 4 bytes.
+	// The result is 1384 and not 1380, because the kernel accepts 4 extra bytes for a VLAN tag.
 	says(t, edge1.doctor(t, "mtu"), "fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
 }

@@ -22,13 +22,14 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// wall is a real firewall. enable closes all ports, and forwarding.
+// firewall is a real firewall implementation that a test can turn on.
 type wall struct {
 	name   string
-	debian bool
-	enable func(*walledHost, *testing.T)
+	debian bool                          // whether it must run in a Debian chroot
+	enable func(*walledHost, *testing.T) // blocks all incoming connections and all forwarding
 }
 
+// firewalls returns all tested firewalls. Their rules allow IP protocol 58 (ICMPv6), which neighbor discovery needs.
 func walls() []wall {
 	script := func(text string) func(*walledHost, *testing.T) {
 		return func(h *walledHost, t *testing.T) { h.sh(t, text) }
@@ -47,7 +48,9 @@ func walls() []wall {
 	}
 }
 
-// TestFirewalls runs each case with one firewall, and under make test-matrix with all.
+// TestFirewalls checks that `headgate doctor` detects a firewall that blocks headgate, and that the commands it prints fix the problem.
+// doctor finds blocked ports by asking the other edge host to connect to them.
+// By default, each scenario uses one firewall. `make test-matrix` runs every combination.
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "vip")
@@ -73,10 +76,10 @@ func TestFirewalls(t *testing.T) {
 	run("what is not tried", func(t *testing.T) { notTried(t, newSite(t, proxy, wall{}, "a", "b")) })
 }
 
-// walledHost is one of the lab, with the programs of this machine or those of a Debian.
+// firewalledHost is an edge host on which the test can run commands.
 type walledHost struct {
 	*viplab.Host
-	enter []string
+	enter []string // enters the Debian chroot; if empty, the test machine's own programs run
 }
 
 func (h *walledHost) run(t *testing.T, argv ...string) (out []byte, err error) {
@@ -95,8 +98,9 @@ func (h *walledHost) sh(t *testing.T, script string) {
 	}
 }
 
-// doctor waits for a report that has the lines, and no failure beside them; one that begins with "?" may be missing.
-// The lab has no daemon, so only the areas of the network count.
+// awaitDoctor repeats `headgate doctor` until every pattern matches a line of the report, and no other line is a failure.
+// Lines have the form "verdict message -> fix". In a pattern, "…" stands for any text, and a leading "?" makes the pattern optional.
+// Only the network checks are considered, because these hosts run no daemon.
 func (h *walledHost) doctor(t *testing.T, want ...string) (lines []doctor.Line) {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
@@ -125,7 +129,7 @@ func (h *walledHost) doctor(t *testing.T, want ...string) (lines []doctor.Line) 
 	}
 }
 
-// follow runs the command of each line that matches.
+// applyFixes runs the fix of each line that matches the pattern, after removing the prose around the shell command.
 func (h *walledHost) follow(t *testing.T, lines []doctor.Line, want string) {
 	t.Helper()
 	for _, l := range lines {
@@ -139,7 +143,8 @@ func (h *walledHost) follow(t *testing.T, lines []doctor.Line, want string) {
 	}
 }
 
-// site has a VIP and TCP services of both families, all at host a, and has served connections.
+// site is a test network in which host a holds a virtual IP address (VIP) and two TCP Services, one for IPv4 and one for IPv6.
+// The firewall is still off, and clients have already connected successfully.
 type site struct {
 	*viplab.Lab
 	wall
@@ -150,18 +155,18 @@ type site struct {
 func newSite(t *testing.T, proxy *viplab.Proxy, w wall, names ...string) *site {
 	s := &site{wall: w, Lab: viplab.New(t, viplab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: viplab.Web(""), Pool: true})}
 	for i, h := range s.Hosts {
-		// A busy machine must not move an address.
+		// The timeouts are long, so that a busy machine does not cause a failover.
 		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s", fmt.Sprint("priority: ", 200-i))
 		s.hosts = append(s.hosts, &walledHost{Host: h})
 		if w.debian {
 			s.hosts[i].enterDebian(t, debianTree(t))
 		}
 	}
-	s.NewPods(t, 50)
+	s.NewPods(t, 50) // one pod, whose addresses end in 50
 	s.services = []forward.Service{
 		viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50),
 	}
-	// b starts last, so that it never has an address that it would keep for open connections.
+	// Host b starts last, so that it never holds an address. A former owner would keep the address for its open connections.
 	for _, h := range s.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
@@ -206,6 +211,8 @@ func (s *site) servesNothing(t *testing.T) {
 	}
 }
 
+// testFirewallOnOwner turns the firewall on at the host that holds the addresses. The suggested fixes must open the public ports, but
+// must open the ports between the edge hosts (7946 to 7948) only for the other host.
 func onTheOwner(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	const healthy = "ok b has connected to a at 192.0.2.1:80, 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948 and 4 more"
@@ -220,20 +227,22 @@ func onTheOwner(t *testing.T, s *site) {
 	a.follow(t, lines, "fail ")
 	s.serves(t)
 	if text := listing(a.doctor(t, healthy)); strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
-		t.Errorf("doctor remembers what is over:\n%s", text)
+		t.Errorf("doctor still reports a problem that is fixed:\n%s", text)
 	}
 	if s.connects(t, netip.AddrPortFrom(viplab.Address4(1), 7946)) {
 		t.Error("the port of the gossip is open to everybody")
 	}
 }
 
-// onBoth: after its restart, b sees a machine that answers for all addresses. That is the only host that serves.
+// testFirewallOnBothHosts cuts the hosts off from each other, and restarts b. Host b then sees that another machine uses all its
+// addresses. That machine is host a, the only host that serves, so b must not advise removing the addresses from it.
 func onBoth(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	s.enable(a, t)
 	s.enable(b, t)
 	const old = "fail a cannot connect to 192.0.2.2:7946…on b: …with the firewall of this one"
-	a.doctor(t, old, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection") // if the gossip has lost b already
+	// The optional line appears if host a already considers b dead.
+	a.doctor(t, old, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
 	b.StopVIP(t)
 	a.ForgetFlows(t)
 	b.ForgetFlows(t)
@@ -248,7 +257,7 @@ func onBoth(t *testing.T, s *site) {
 	b.follow(t, lines, unreachable)
 	s.Settled(t)
 
-	// The standby learns of its closed ports before a failover does.
+	// doctor must report the closed ports of the standby host, before a failover turns them into an outage.
 	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
 	lines = b.doctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948", "fail …which a serves")
 	b.follow(t, lines, listener)
@@ -257,7 +266,7 @@ func onBoth(t *testing.T, s *site) {
 	s.serves(t)
 }
 
-// onASingleHost has nobody to try its ports, so the packets of clients decide.
+// testFirewallOnSingleHost has no second host that could test the ports. headgate must detect the firewall from dropped client packets.
 func onASingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
 	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
@@ -266,7 +275,7 @@ func onASingleHost(t *testing.T, s *site) {
 		s.servesNothing(t)
 		figures, err := a.Daemon(t).Figures(t.Context())
 		status := a.Status(t).Services
-		if s.name == "iptables-legacy" { // only doctor can read it
+		if s.name == "iptables-legacy" { // only doctor can read these rules, so the status just counts the drops
 			return status.Blocked > 0
 		}
 		return err == nil && len(status.Unserved) == 2 && strings.Contains(figures[s.services[0].Key].Error, "a firewall of this host drops")
@@ -278,8 +287,9 @@ func onASingleHost(t *testing.T, s *site) {
 	}
 	a.doctor(t, "ok no forward chain")
 
-	// A ban is no fault, even if nobody else connects.
-	(&walledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; add rule inet ban c ip saddr 192.0.2.200 drop'")
+	// A rule that bans one client must not appear as a problem in the status, even if no other client connects.
+	(&walledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
+		"add rule inet ban c ip saddr 192.0.2.200 drop'")
 	before := a.Status(t).Services.Blocked
 	netns.Eventually(t, waitTimeout, "many packets are dropped", func() bool {
 		return !s.connects(t, s.services[0].Address) && a.Status(t).Services.Blocked > before+8
@@ -290,6 +300,7 @@ func onASingleHost(t *testing.T, s *site) {
 	a.doctor(t, "warn a firewall of this host drops…none has passed since -> find the rule")
 }
 
+// testPortsThatCannotBeTried covers ports that the other host cannot test, or that fail for another reason than a closed firewall.
 func notTried(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	service := func(port uint16, pods ...int) forward.Service {
@@ -298,9 +309,9 @@ func notTried(t *testing.T, s *site) {
 	restricted, empty, dead, deaf, onlyAtA := service(1, 50), service(2), service(3, 50), service(4), service(5, 50)
 	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(viplab.Address4(200), 32)}
 	dead.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(50), 9)
-	deaf.Local = true
+	deaf.Local = true // a local process should serve this port, but none does
 	all := append(s.services, restricted, empty, dead, deaf)
-	for port := range uint16(100) { // more than one question holds
+	for port := range uint16(100) { // more ports than fit into one request to the other host
 		all = append(all, viplab.Service(model.TCP, viplab.Address6(120), 10000+port, 50))
 	}
 	a.Daemon(t).Set(t.Context(), viplab.Desire(append(all, onlyAtA)...))
@@ -313,11 +324,12 @@ func notTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, figures[onlyAtA.Key])
 	}
 
-	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
+	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
+		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.doctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
 	a.sh(t, "nft delete table inet own")
 
-	// After a planned move, the old owner keeps the addresses.
+	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
 	s.Serve(t, s.services...)
 	a.Order(t, "drain", vipclient.Order{})
 	if text := listing(a.doctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {

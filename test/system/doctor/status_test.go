@@ -25,15 +25,20 @@ import (
 const (
 	pod         = "10.9.0.50:8080"
 	waitTimeout = 2 * time.Minute
-	// long is for waits that must succeed, however busy the machine is.
+	// longWaitFlag is for waits that must succeed, however busy the machine is.
 	long = "--wait=5m"
 
-	// services are one for the kernel, and one for the stream process. The Ingress has a problem.
+	// manifestsTemplate takes two ports. The first is a LoadBalancer port, which the kernel forwards. The second uses the PROXY protocol,
+	// so headgate's TCP proxy (the stream process) serves it. The Ingress deliberately references a missing Service.
 	services = `
 apiVersion: v1
 kind: Service
 metadata: {name: db}
-spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, loadBalancerIP: 10.9.0.20, ports: [{port: %[1]d, targetPort: 8080}]}
+spec:
+  type: LoadBalancer
+  loadBalancerClass: headgate.io/load-balancer
+  loadBalancerIP: 10.9.0.20
+  ports: [{port: %[1]d, targetPort: 8080}]
 ---
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
@@ -55,15 +60,18 @@ spec: {controller: headgate.io/ingress}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web}
-spec: {ingressClassName: headgate, rules: [{host: h%[1]d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: missing, port: {number: 80}}}}]}}]}
+spec:
+  ingressClassName: headgate
+  rules: [{host: h%[1]d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: missing, port: {number: 80}}}}]}}]
 `
 )
 
-// host runs all four processes.
+// host is an edge host for all four of headgate's processes: the daemon, nginx, the stream process, and the VIP process, which manages
+// virtual IP addresses and the kernel's forwarding rules.
 type host struct {
 	*product.Gateway
 	*netns.Namespace
-	client *netns.Namespace
+	client *netns.Namespace // another machine on the LAN, which also acts as the pod
 }
 
 func newHost(t *testing.T) host {
@@ -96,7 +104,7 @@ func (h host) serve(t *testing.T, port int) {
 	must(t, os.WriteFile(filepath.Join(h.Manifests, "db.yaml"), fmt.Appendf(nil, services, port, port+1000), 0o600))
 }
 
-// says runs a command once, and checks its exit code and that its output matches each pattern.
+// runAndExpect runs a headgate command once. It checks the exit code, and that the output matches each regular expression.
 func (h host) says(t *testing.T, command string, code int, patterns ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), binary, append(strings.Fields(command), "--config", h.Config)...)
@@ -112,7 +120,7 @@ func (h host) says(t *testing.T, command string, code int, patterns ...string) s
 	return string(out)
 }
 
-// degrades waits until status fails with the words.
+// awaitDegraded waits until `headgate status` fails and prints the message.
 func (h host) degrades(t *testing.T, words string) {
 	t.Helper()
 	product.Until(t, "status fails and says "+words, func() bool {
@@ -121,7 +129,8 @@ func (h host) degrades(t *testing.T, words string) {
 	})
 }
 
-// ownTable takes the name of our nftables table for another process, so that the kernel refuses ours until release is called.
+// occupyNFTable lets another process own an nftables table with headgate's name. The kernel rejects headgate's rules until release is
+// called.
 func (h host) ownTable(t *testing.T) (release func()) {
 	t.Helper()
 	nft := exec.CommandContext(t.Context(), "nft", "--interactive")
@@ -172,7 +181,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h.says(t, "status --wait=1ms", 1, "^headgate +DEGRADED", refused)
 	release()
 
-	t.Log("what was written before the wait is served after it, and the problem of an object is no fault")
+	t.Log("--wait returns once the latest manifests are served, and a broken Ingress does not degrade the host")
 	for port := 5000; port < 5003; port++ {
 		h.serve(t, port)
 		out := h.says(t, "status "+long, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`, "Ingress default/web .*BackendNotFound")
@@ -181,7 +190,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 			t.Errorf("%d of 2 workers are at revision %s:\n%s", n, revision, out)
 		}
 		connect(t, h.client, fmt.Sprint("10.9.0.20:", port))
-		connect(t, h.Namespace, fmt.Sprint("127.0.0.1:", port+1000)) // the address of the listeners
+		connect(t, h.Namespace, fmt.Sprint("127.0.0.1:", port+1000)) // this port shares the address of the HTTP listeners
 	}
 
 	t.Log("the stream process hangs")

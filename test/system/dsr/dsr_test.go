@@ -1,5 +1,8 @@
-// Package dsr tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real
-// one.
+// Package dsr tests direct server return (DSR) with real kernels. With DSR, an edge host passes a client's packets to a Kubernetes
+// node unchanged, so the pod sees the client IP and replies directly.
+//
+// The simulated nodes translate the Service's address to their pod, as kube-proxy would. test/system/cni uses the real kube-proxy.
+// A node is identified by the last part of its IP addresses, such as 50.
 package dsr
 
 import (
@@ -26,7 +29,8 @@ const port = 5432
 
 var pool4, pool6 = viplab.Address4(120), viplab.Address6(0x120)
 
-// ports are TCP and UDP in both families. Each node has one pod.
+// dsrServices returns four services with DSR, in this order: TCP and UDP over IPv4, then TCP and UDP over IPv6.
+// Each service has one pod on each of the nodes.
 func ports(nodes ...int) (all []forward.Service) {
 	for _, address := range []netip.Addr{pool4, pool6} {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
@@ -43,7 +47,7 @@ func changed(services []forward.Service, change func(*forward.Service)) []forwar
 	return services
 }
 
-// addNodes returns them by their numbers.
+// addNodes creates nodes with strict reverse path filtering and one pod each, and returns them by number.
 func addNodes(t *testing.T, l *viplab.Lab, numbers ...int) map[int]*viplab.Pods {
 	nodes := map[int]*viplab.Pods{}
 	for _, n := range numbers {
@@ -57,7 +61,8 @@ func addNodes(t *testing.T, l *viplab.Lab, numbers ...int) map[int]*viplab.Pods 
 	return nodes
 }
 
-// useIPVS has a node serve the addresses as kube-proxy does in IPVS mode with strictARP. Debian's kernels, under make test-kernel, have IPVS.
+// useIPVS makes a node serve the addresses as kube-proxy does in IPVS mode with strictARP.
+// It does nothing if the kernel lacks IPVS. The Debian kernels of `make test-kernel` have it.
 func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	if _, err := node.Shell("ipvsadm -L -n"); err != nil {
 		t.Logf("IPVS is not tested: %v", err)
@@ -85,7 +90,7 @@ func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string 
 	return out
 }
 
-// connect opens that many flows to each service.
+// openFlows opens perService TCP connections or UDP flows to each service.
 func connect(t *testing.T, client *netns.Namespace, each int, services ...forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
 	for _, s := range services {
@@ -101,10 +106,12 @@ func connect(t *testing.T, client *netns.Namespace, each int, services ...forwar
 	return flows
 }
 
+// podSeesClient reports whether the pod saw the client's own address and port, which means that the flow uses DSR.
 func seesClient(f *viplab.Flow) bool { return f.Source.String() == f.LocalAddr().String() }
 
 func isUDP(f *viplab.Flow) bool { return f.LocalAddr().Network() == "udp" }
 
+// nodeOf returns the number of the node that serves the flow, or -1 if it is unknown.
 func nodeOf(f *viplab.Flow) int {
 	for n := range 256 {
 		if a := f.Pod.Addr(); a == viplab.Address4(n) || a == viplab.Address6(n) {
@@ -114,7 +121,8 @@ func nodeOf(f *viplab.Flow) int {
 	return -1
 }
 
-// stay wants each flow to be answered by the same pod as before, which sees the same source.
+// requireFlowsIntact checks that each flow still reaches the same pod, from the same source. step names the situation in the failure
+// message.
 func stay(t *testing.T, when string, flows []*viplab.Flow) {
 	t.Helper()
 	for _, f := range flows {

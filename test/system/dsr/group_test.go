@@ -17,7 +17,11 @@ import (
 	"headgate/vip/nat"
 )
 
-// awaitVerdict waits until a host calls all IPv4 ports ready, or with a text, names such an obstacle.
+// This file tests direct server return (DSR) with two edge hosts, a and b. The numbers 50 to 53 identify Kubernetes nodes.
+// dsrServices(nodes...) returns four services: TCP and UDP over IPv4, then TCP and UDP over IPv6.
+
+// awaitObstacle waits until the host's reason for not using DSR contains text, for both IPv4 services.
+// If text is empty, it waits until DSR is ready.
 func awaitVerdict(t *testing.T, h *viplab.Host, text string) {
 	t.Helper()
 	product.Until(t, h.Name+" has the verdict "+text, func() bool {
@@ -28,7 +32,8 @@ func awaitVerdict(t *testing.T, h *viplab.Host, text string) {
 	})
 }
 
-// awaitPins waits until the kernels of all hosts have the same pins, and some for each of the ports.
+// awaitPins waits until all hosts have the same pins in their kernels, and at least one for each service.
+// A hash normally selects a flow's node. When the set of nodes changes, a pin keeps an existing flow on its old node.
 func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
 	settings := filepath.Join(t.TempDir(), "settings")
@@ -63,7 +68,7 @@ func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) 
 	})
 }
 
-// awaitPath waits until new flows to all ports take that path.
+// awaitPath waits until new flows to all services use DSR if direct is true, and NAT otherwise.
 func awaitPath(t *testing.T, l *viplab.Lab, direct bool) {
 	t.Helper()
 	product.Until(t, "the path has changed", func() bool {
@@ -71,13 +76,14 @@ func awaitPath(t *testing.T, l *viplab.Lab, direct bool) {
 	})
 }
 
-// steer sends the client's packets to a host, as a router with ECMP may.
+// steerClientTo sends the client's packets to the given host with a static neighbor entry, as an ECMP router might at any time.
 func steer(t *testing.T, l *viplab.Lab, h *viplab.Host) {
 	t.Helper()
 	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6,
 		h.Namespace.HardwareAddr(t, viplab.Interface), viplab.Interface)
 }
 
+// startTwoHosts starts two edge hosts and four nodes. The timeouts are long, so that a busy machine does not cause a failover.
 func start(t *testing.T, c viplab.Config) (l *viplab.Lab, a, b *viplab.Host, nodes map[int]*viplab.Pods) {
 	t.Parallel()
 	c.Binary, c.Hosts, c.Pool = headgate, []string{"a", "b"}, true
@@ -106,7 +112,8 @@ func TestGroup(t *testing.T) {
 	t.Run("the path is broken", func(t *testing.T) { pathIsBroken(t, proxy) })
 }
 
-// No connection of a node that stays breaks, on a host that has never seen it.
+// testNodesChange changes the set of nodes, and then moves the flows between the edge hosts. Every flow must stay on its node, even on
+// a host that has never seen it. Only UDP flows of a removed node may move.
 func nodesChange(t *testing.T, proxy *viplab.Proxy) {
 	l, a, b, _ := start(t, viplab.Config{Proxy: proxy})
 	l.Serve(t, changed(ports(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
@@ -115,11 +122,11 @@ func nodesChange(t *testing.T, proxy *viplab.Proxy) {
 	awaitPath(t, l, true)
 	flows := connect(t, l.Client, 100, ports()...)
 	light := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return nodeOf(f) != 50 })
-	if n := len(light); n < 50 || n > 150 { // six standard deviations
+	if n := len(light); n < 50 || n > 150 { // 100 of 400 are expected, give or take about six standard deviations
 		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
 	}
 	if all, err := a.Daemon(t).Figures(t.Context()); err != nil || all[ports()[0].Key].Active < 100 || all[ports()[1].Key].Connections < 100 {
-		t.Errorf("the figures miss flows: %+v, %v", all, err)
+		t.Errorf("the statistics miss flows: %+v, %v", all, err)
 	}
 
 	l.Serve(t, ports(51, 52, 53)...)
@@ -127,7 +134,7 @@ func nodesChange(t *testing.T, proxy *viplab.Proxy) {
 	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
 	stay(t, "the nodes have changed", flows)
 
-	// The other host saves and loads its rules, and loses them.
+	// Host b must keep its pins when its nftables rules are flushed, and when they are restored from a file.
 	shell(t, b.Namespace, "nft list ruleset >%s/saved.nft; nft flush ruleset", b.Dir())
 	awaitPins(t, l.Hosts, ports()...)
 	shell(t, b.Namespace, "(echo flush ruleset; cat %s/saved.nft) >%[1]s/load.nft; nft -f %[1]s/load.nft", b.Dir())
@@ -135,7 +142,7 @@ func nodesChange(t *testing.T, proxy *viplab.Proxy) {
 	steer(t, l, b)
 	stay(t, "another host gets the packets", flows)
 
-	// The owner dies. It comes back with nothing in its kernel, and learns from the other.
+	// Host a dies. It later comes back with empty kernel rules, and must fetch the pins from host b.
 	a.KillBoth(t)
 	stay(t, "the owner has died", flows)
 	b.StopVIP(t)
@@ -149,7 +156,8 @@ func nodesChange(t *testing.T, proxy *viplab.Proxy) {
 	stay(t, "a host has joined", flows)
 }
 
-// Direct return waits for all hosts and yields to obstacles. Connections keep the path on which they began.
+// testSwitchBetweenNATAndDSR checks that DSR starts only when all hosts are ready for it, and stops if one host reports an obstacle.
+// Open connections must keep the mode in which they began.
 func pathChanges(t *testing.T, proxy *viplab.Proxy) {
 	l, a, b, nodes := start(t, viplab.Config{Proxy: proxy})
 	translated := changed(ports(50, 51), func(s *forward.Service) { s.Direct = nil })
@@ -158,7 +166,7 @@ func pathChanges(t *testing.T, proxy *viplab.Proxy) {
 	a.Daemon(t).Set(t.Context(), viplab.Desire(ports(50, 51)...))
 	old := connect(t, l.Client, 5, ports()...)
 	if slices.ContainsFunc(old, seesClient) || len(a.Daemon(t).Verdicts()) > 0 && a.Daemon(t).Verdicts()[ports()[0].Key].Ready {
-		t.Fatal("one host does not wait for the other")
+		t.Fatal("host a uses DSR before host b is configured for it")
 	}
 
 	l.Serve(t, ports(50, 51)...)
@@ -178,13 +186,13 @@ func pathChanges(t *testing.T, proxy *viplab.Proxy) {
 	stay(t, "another host gets the packets", flows)
 	steer(t, l, a)
 
-	// Only one host has an obstacle, and the other one names it.
+	// Only host b has an obstacle, a node in another subnet. Host a must report it too.
 	a.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
 	b.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50)[:2],
 		func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
 	awaitVerdict(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
 
-	// kube-proxy in IPVS mode has put a ClusterIP on a node.
+	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
 	clusterIP := netip.MustParseAddr("10.96.0.1")
 	ipvs := func() []forward.Service {
 		return changed(ports(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
@@ -195,14 +203,14 @@ func pathChanges(t *testing.T, proxy *viplab.Proxy) {
 	awaitVerdict(t, a, "set ipvs.strictARP")
 	awaitPath(t, l, false)
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
-	clusterIP = clusterIP.Next() // a new one is probed at once
+	clusterIP = clusterIP.Next() // a new ClusterIP is probed immediately, so the test need not wait
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
 	l.Serve(t, ipvs()...)
 	awaitVerdict(t, a, "")
 	awaitPath(t, l, true)
 }
 
-// A router spreads the flows over both hosts, and gives them all to one when the other dies.
+// testActiveActive lets a BGP router spread the flows over both hosts. When one host dies, its flows must continue through the other.
 func allServe(t *testing.T, proxy *viplab.Proxy) {
 	l, a, _, _ := start(t, viplab.Config{Proxy: proxy, Router: viplab.BIRD, PeerSettings: "holdTime: 90s"})
 	awaitHops := func(n int) {
@@ -221,7 +229,7 @@ func allServe(t *testing.T, proxy *viplab.Proxy) {
 		return !slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return !seesClient(f) })
 	})
 	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
-	a.Daemon(t).Set(t.Context(), viplab.Desire(ports(51, 52, 53)...)) // first alone, so that the pins that follow are its own
+	a.Daemon(t).Set(t.Context(), viplab.Desire(ports(51, 52, 53)...)) // update only host a first, so that the pins must come from it
 	awaitPins(t, l.Hosts, ports()...)
 	l.Serve(t, ports(51, 52, 53)...)
 	stay(t, "the nodes have changed", flows)

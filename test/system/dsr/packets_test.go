@@ -16,7 +16,11 @@ import (
 	"headgate/vip/nat"
 )
 
-// The rules alone, for a client behind a router whose way back has a small MTU. It starts no process, so it is quick in an emulator.
+// TestPackets tests the nftables rules for direct server return (DSR) on their own. It starts no headgate process, so it is fast even
+// in an emulator. The client is behind a router, whose route back to the client has a small MTU.
+//
+// The numbers 50 to 52 identify Kubernetes nodes. dsrServices(nodes...) returns four services: TCP and UDP over IPv4 (indexes 0 and
+// 1), then TCP and UDP over IPv6 (2 and 3).
 func TestPackets(t *testing.T) {
 	t.Parallel()
 	l := viplab.New(t, viplab.Config{})
@@ -78,9 +82,11 @@ func TestPackets(t *testing.T) {
 		t.Errorf("a client on the edge host arrives from %s", f.Source)
 	}
 
-	// Connections stay with a node that leaves, and UDP flows go. After that, most flows are off their hash.
+	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move.
+	// Afterwards, most flows are on another node than their hash would select.
 	left := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
-	for _, f := range left { // a question that was repeated has a second answer, which must be read before the node leaves
+	// Read up to a marker first. A retransmitted request leaves a duplicate response, which would later look like one from node 50.
+	for _, f := range left {
 		push := func() { nodes[50].PushTo(f, "end") }
 		push()
 		if err := f.Await(t.Context(), push, func(line string) bool { return line == "end" }); err != nil {
@@ -92,14 +98,16 @@ func TestPackets(t *testing.T) {
 	stay(t, "the nodes have changed", flows)
 	for _, f := range slices.Concat(left, connect(t, client, 4, ports()...)) {
 		if err := f.Ask(t.Context()); err != nil || nodeOf(f) == 50 {
-			t.Fatalf("a node that has left answers, or none: %v", err)
+			t.Fatalf("the flow failed, or still reaches the removed node: %v", err)
 		}
 	}
 	stay(t, "UDP flows have moved", left)
 
-	// A host that has never seen a connection serves it, although the ring of an address of BGP asks to search the other hosts.
+	// With an empty flow table, the host must serve a connection by its hash. The table "ring" imitates the rules that, with BGP, pass
+	// packets of unknown connections on to other edge hosts. It drops those packets, so the DSR rules must take them first.
 	onHash := connect(t, client, 2, ports()[0], ports()[2])
-	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }; add chain inet ring late { type filter hook prerouting priority %d; }
+	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
+		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
 		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
 		ring.Priority, ring.LatePriority, port, ring.Unsorted, nat.TableName, pool4, strings.ReplaceAll(pool6.String(), ":", "_"))
@@ -107,7 +115,7 @@ func TestPackets(t *testing.T) {
 	shell(t, edge, "nft delete table inet ring")
 	flows = append(onHash, slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return !isUDP(f) })...)
 
-	// A node learns the MTU only from the router's errors, which come to the edge.
+	// Test path MTU discovery. The router sends its ICMP errors to the Service's address, so the edge host must pass them to the right node.
 	long := strings.Repeat("x", 3000)
 	for _, f := range slices.CompactFunc(slices.Concat(flows, left), func(a, b *viplab.Flow) bool {
 		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
@@ -120,12 +128,16 @@ func TestPackets(t *testing.T) {
 		}
 	}
 
-	// Fragments reach the node of their flow, and a packet that may be fragmented on its way to the pod stays so.
+	// All fragments of a datagram must reach the flow's node. The edge host must also not add the Don't Fragment flag (DF, 0x4000) to a
+	// packet, so the nodes drop large UDP packets that have the flag.
 	for _, node := range nodes {
-		shell(t, node.Namespace, "nft 'add chain inet node df { type filter hook prerouting priority -450; }; add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
+		shell(t, node.Namespace, "nft 'add chain inet node df { type filter hook prerouting priority -450; }; "+
+			"add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
 	}
 	sizes := []int{5000}
-	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; add rule ip trial in ip frag-off set 0 counter'")
+	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram tested too.
+	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
+		"add rule ip trial in ip frag-off set 0 counter'")
 	if connect(t, client, 1, ports()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"), "packets 0") {
 		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
 	} else {
@@ -133,7 +145,7 @@ func TestPackets(t *testing.T) {
 	}
 	for _, size := range sizes {
 		for _, f := range connect(t, client, 2, ports()[1], ports()[3]) {
-			send := func() { _, _ = f.Write(make([]byte, size)) } // the read fails, too
+			send := func() { _, _ = f.Write(make([]byte, size)) } // if the write fails, Await fails too
 			send()
 			if err := f.Await(t.Context(), send, func(line string) bool { return strings.HasPrefix(line, f.Pod.String()) }); err != nil {
 				t.Fatalf("%d bytes to %s: %v", size, f.RemoteAddr(), err)
@@ -141,7 +153,7 @@ func TestPackets(t *testing.T) {
 		}
 	}
 
-	// A client with affinity stays with its node, whatever the slots say.
+	// With session affinity, a client must stay on its node, even after a node with a much higher weight is added.
 	sticky := func(s *forward.Service) { s.Affinity = time.Hour }
 	serve(changed(ports(50), sticky))
 	connect(t, client, 1, ports()...)
@@ -150,19 +162,21 @@ func TestPackets(t *testing.T) {
 		t.Error("a client with affinity has changed its node")
 	}
 
-	// The flows in a saved rule set lead to their nodes.
+	// Flows must survive when the rule set is saved to a file and loaded again.
 	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", file)
-	flows = slices.DeleteFunc(flows, isUDP) // some have lost their node above
+	flows = slices.DeleteFunc(flows, isUDP) // some UDP flows lost their node in the previous step
 	stay(t, "the rules were saved and loaded", flows)
-	rules.Intact() // the next change writes over them
+	rules.Intact() // detects the reloaded tables, so that the next Apply rewrites them
 
+	// Both the administrator's own drop rules and the Service's source ranges must apply to DSR.
 	refused := func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key)
 		return err != nil
 	}
-	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; add rule ip ban in ip saddr 198.51.100.2 drop'")
+	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; "+
+		"add rule ip ban in ip saddr 198.51.100.2 drop'")
 	if !refused() {
 		t.Error("a banned client can connect")
 	}

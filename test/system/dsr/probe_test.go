@@ -15,8 +15,9 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// filterSources makes a node drop what a switch with IP source guard would: packets from an edge host with a foreign source address.
-// number is the last part of the host's own addresses.
+// addSourceGuard simulates a switch with IP source guard: the node drops packets from the edge host whose source is not one of that
+// host's addresses. That breaks direct server return (DSR), in which the edge host sends packets with the client IP.
+// edgeNumber is the last part of the edge host's addresses.
 func filterSources(t *testing.T, node, edge *netns.Namespace, number int) {
 	t.Helper()
 	shell(t, node, `nft 'add table inet switch; add chain inet switch port { type filter hook prerouting priority -450; }
@@ -25,10 +26,10 @@ func filterSources(t *testing.T, node, edge *netns.Namespace, number int) {
 		edge.HardwareAddr(t, viplab.Interface), viplab.Address4(number), pool4, viplab.Address6(number), pool6)
 }
 
-// The probes alone, against real kernels. The edge host owns the address and forwards nothing.
+// TestProbes runs the probes with which an edge host checks whether DSR to a node works. It uses real kernels, but no headgate process.
 func TestProbes(t *testing.T) {
 	t.Parallel()
-	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53
+	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53 // four nodes, by the last part of their addresses
 	l := viplab.New(t, viplab.Config{})
 	nodes := addNodes(t, l, healthy, withIPVS, withoutRules, filtered)
 	edge := l.Join(t, 1)
@@ -39,7 +40,8 @@ func TestProbes(t *testing.T) {
 	filterSources(t, nodes[filtered].Namespace, edge, 1)
 
 	var prober pathprobe.Prober
-	// expect repeats a probe that a busy machine has delayed. One that must not get through is checked after its control.
+	// expectProbe retries a probe that should succeed, because a busy machine can delay it.
+	// Each probe that should fail follows a similar one that succeeds, which shows that the node is otherwise reachable.
 	expect := func(what string, want bool, probe func() (bool, error)) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -70,7 +72,7 @@ func TestProbes(t *testing.T) {
 			expect(name+", pod", true, func() (bool, error) { return prober.Connects(t.Context(), own, pod), nil })
 			expect(name+", service address", n != withoutRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
 			if n == withoutRules {
-				path.To = pod // like the health check port
+				path.To = pod // this node ignores the Service's address, so probe a port of the node itself
 			}
 			expect(name+", own source", true, func() (bool, error) { return prober.Delivers(t.Context(), path, own) })
 			expect(name+", client's source", n != filtered, func() (bool, error) { return prober.Delivers(t.Context(), path, client) })
@@ -78,7 +80,8 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// A node without kube-proxy's rules is left out. Behind a switch that filters source addresses, the ports fall back to NAT.
+// testBrokenDSRPath checks the reaction to failed probes. A node without kube-proxy's rules must get no flows.
+// If a switch filters source addresses on the way to all nodes, the services must fall back to NAT.
 func pathIsBroken(t *testing.T, proxy *viplab.Proxy) {
 	l, a, b, nodes := start(t, viplab.Config{Proxy: proxy})
 	awaitFault := func(text string, reached func(forward.Verdict) bool) {
