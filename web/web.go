@@ -1,5 +1,5 @@
-// Package web embeds the dashboard. `make generate` builds dist/ from src/; the result is committed, so that building headgate needs
-// no Node. The daemon serves it beside the API.
+// Package web embeds the dashboard, which the daemon serves together with its API.
+// `make generate` builds dist/ from src/. The result is committed, so that headgate can be built without Node.js.
 package web
 
 import (
@@ -10,7 +10,7 @@ import (
 //go:embed dist
 var built embed.FS
 
-// Files has index.html at its root.
+// Files returns the dashboard's static files, with index.html at the root.
 func Files() fs.FS {
 	files, _ := fs.Sub(built, "dist") // fails only for an invalid name
 	return files

@@ -25,6 +25,6 @@ func TestAllFilesFitTheBudget(t *testing.T) {
 	}
 	t.Logf("%d bytes gzipped", packed.Len())
 	if packed.Len() > budget {
-		t.Errorf("that is more than %d", budget)
+		t.Errorf("the gzipped dashboard exceeds the limit of %d bytes", budget)
 	}
 }

@@ -16,15 +16,15 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// outcome is what clients noticed of one event, one value for each time that it was played.
+// eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
 type outcome struct {
 	key        string
 	four, six  []viplab.Damage
-	dual       []time.Duration // how long both hosts had the address
-	unfinished int             // times that it went on when we stopped looking
+	dual       []time.Duration // how long both hosts had the virtual IP (VIP) at once
+	unfinished int             // repetitions in which the outage outlasted the observation
 }
 
-// side is all that was measured of one contender.
+// contenderResults holds the results of one failover implementation, such as headgate or keepalived.
 type side struct {
 	name     string
 	bgp      bool
@@ -32,22 +32,23 @@ type side struct {
 	survived survivors
 }
 
+// survivors counts the connections that were open before a planned stop, and how many of them still worked afterwards.
 type survivors struct{ open, alive int }
 
-// figures is everything.
+// measurements holds the results of all parts of the benchmark.
 type figures struct {
-	ours, theirs *side
+	ours, theirs *side // with ARP
 	routed       []*side
 	groups       []group
 	limits       []limits
 	stale        staleness
-	starts       []float64 // ms
+	starts       []float64 // ms from the start of three hosts until one has the VIP
 	moves        moves
-	flaps        int
-	takeovers    []float64 // ms
-	beside       struct{ quiet, taken, back waits }
-	silent       uint64 // living members that were judged dead under load
-	moved        int    // VIPs that moved under load
+	flaps        int                                // further VIP moves after such a start
+	takeovers    []float64                          // ms to take over 1,000 addresses
+	beside       struct{ quiet, taken, back waits } // an unrelated client: before, during takeover, during failback
+	silent       uint64                             // healthy hosts that were declared dead under CPU stress
+	moved        int                                // VIP moves under CPU stress
 }
 
 func (s *side) of(key string) *outcome {
@@ -67,7 +68,7 @@ func measure(ctx context.Context, p plan) (*figures, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-events: %w", err)
 	}
-	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		proxy := viplab.Assemble(t, p.headgate)
 		b := &bench{plan: p, proxy: proxy, wanted: wanted, figures: f}
 		b.play(t)
@@ -75,8 +76,8 @@ func measure(ctx context.Context, p plan) (*figures, error) {
 	return f, err
 }
 
-// play plays one part after the other, or in the quick run, which tries the benchmark rather than the product, all at once that
-// mostly wait. The load comes last in any case.
+// runParts runs the selected parts sequentially. A quick run only checks that the benchmark works, so it runs the parts that mostly
+// wait in parallel. The CPU-intensive parts always run last, one at a time.
 func (b *bench) play(t testing.TB) {
 	t.Helper()
 	parts := []func(testing.TB){b.headgate}
@@ -119,11 +120,11 @@ func (b *bench) play(t testing.TB) {
 type bench struct {
 	plan    plan
 	proxy   *viplab.Proxy
-	wanted  *regexp.Regexp
+	wanted  *regexp.Regexp // selects parts and events by key
 	figures *figures
 }
 
-// inLab runs a part in a scope of its own, so that its hosts are gone before the next one begins.
+// inLab runs a part and its cleanups, so that its simulated hosts are gone before the next part begins.
 func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
 	t.Helper()
 	if err := stage.Within(t.Context(), part); err != nil {
@@ -149,6 +150,7 @@ func (b *bench) keepalived(t testing.TB) {
 	b.playEvents(t, l, rival, b.figures.theirs, b.plan.rivals)
 }
 
+// measureEvents starts a contender on both hosts, and measures each selected event repeatedly.
 func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side, repeats int) {
 	t.Helper()
 	r := &round{plan: b.plan, lab: l, side: into, contender: c, kernel: l.Watch(t)}
@@ -181,33 +183,33 @@ func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side,
 	}
 }
 
-// round is one contender in its lab.
+// eventRunner injects faults into the hosts of one contender, and observes the clients.
 type round struct {
 	plan      plan
 	lab       *viplab.Lab
 	side      *side
 	contender contender
 	kernel    *viplab.Kernel
-	clients   []*viplab.Client
+	clients   []*viplab.Client // IPv4 and IPv6
 }
 
-// event is a fault that comes over the first host, and its end.
+// event is a fault of the first host, which owns the VIP, together with its repair.
 type event struct {
 	key string
-	// tedious ones are left out of the quick run for keepalived.
+	// slow events are skipped for keepalived in a quick run.
 	tedious bool
 	fault   func(t testing.TB)
-	// hold is how long the fault lasts at least; it lasts until clients are served again, but no longer than a limit.
+	// minDuration is the shortest time until the repair. The fault lasts longer, by up to maxObservation, while clients still fail.
 	hold time.Duration
 	mend func(t testing.TB)
-	// back is the key under which the return of the first host is counted; "" for not.
+	// failbackKey, if set, records the VIP's return to the first host as a separate result.
 	back string
 }
 
-// nothing is for comparison: what clients notice of the machine alone.
+// controlEvent is the key of an event without a fault. It shows the machine's background noise.
 const nothing = "nothing"
 
-// Shares of the time: how long is looked at least.
+// These bound the time for which clients are observed after a fault.
 const (
 	short = 300 * time.Millisecond
 	limit = 8 * time.Second
@@ -216,7 +218,8 @@ const (
 func (r *round) events() []event {
 	a, b := r.lab.Hosts[0], r.lab.Hosts[1]
 	c := r.contender
-	split, dead := 1500*time.Millisecond, 2500*time.Millisecond // long enough for every detector and address, and for keepalived's
+	// These times are long enough for the failure detection to react. keepalived needs longer.
+	split, dead := 1500*time.Millisecond, 2500*time.Millisecond
 	if c.Talk() == viplab.VRRP {
 		split, dead = 4*time.Second, 4*time.Second
 	}
@@ -243,7 +246,7 @@ func (r *round) events() []event {
 			key: "partition", tedious: true, hold: split,
 			fault: func(t testing.TB) { walls = viplab.Both(t, a, b, c.Talk()) },
 			mend: func(t testing.TB) {
-				walls[1].Dropped(t)
+				walls[1].Dropped(t) // Verify that the partition really blocked packets.
 				for _, w := range walls {
 					w.Open(t)
 				}
@@ -253,7 +256,7 @@ func (r *round) events() []event {
 	}
 }
 
-// restart starts the first host again after kill -9. keepalived's addresses are taken off before, as its next start does.
+// restart starts the first host's failover process again after SIGKILL. keepalived removes its leftover addresses when it starts.
 func (r *round) restart(t testing.TB) {
 	t.Helper()
 	r.contender.Start(t, r.lab.Hosts[0])
@@ -269,7 +272,7 @@ func (r *round) unplug(t testing.TB, h *viplab.Host) {
 	})
 }
 
-// play plays one event, at any phase of the heartbeats.
+// runEvent injects a fault, records its effect, and repairs it.
 func (r *round) play(t testing.TB, e event) {
 	t.Helper()
 	var flows []*viplab.Flows
@@ -278,7 +281,8 @@ func (r *round) play(t testing.TB, e event) {
 			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.plan.flows))
 	}
 	r.mark(t)
-	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // a phase
+	// Wait for a random time, so that faults hit different points of the heartbeat interval.
+	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // only jitter
 	began := time.Now()
 	e.fault(t)
 	r.look(t, e.key, began, e.hold)
@@ -298,7 +302,7 @@ func (r *round) play(t testing.TB, e event) {
 	r.calm(t)
 }
 
-// look waits until clients are served as before, at least for a while, and notes what they noticed.
+// observe waits for at least minDuration and until new connections succeed, and then records the outage under the key.
 func (r *round) look(t testing.TB, key string, began time.Time, least time.Duration) {
 	t.Helper()
 	if rest := least - time.Since(began); rest > 0 {
@@ -326,7 +330,7 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 	four, six := viplab.Assess(all[0]), viplab.Assess(all[1])
 	o.four, o.six = append(o.four, four), append(o.six, six)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.side.name, key, four, six)
-	if !r.side.bgp { // there all hosts have the address
+	if !r.side.bgp { // With BGP, all hosts always have the address.
 		o.dual = append(o.dual, max(r.kernel.Shares(t, viplab.Web4(), began).Several, r.kernel.Shares(t, viplab.Web6(), began).Several))
 	}
 	if four.Lasting || six.Lasting {
@@ -334,8 +338,7 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 	}
 }
 
-// calm waits until what the return of a host brings is over, clients without answers first of all: keepalived's are
-// black-holed for most of a minute.
+// awaitRecovery waits until no client fails any more after a repair. With keepalived, that can take almost a minute.
 func (r *round) calm(t testing.TB) {
 	t.Helper()
 	pause(t, short)
@@ -351,6 +354,7 @@ func (r *round) calm(t testing.TB) {
 	})
 }
 
+// discardAttempts drops the connection attempts that the clients have recorded so far.
 func (r *round) mark(t testing.TB) {
 	t.Helper()
 	for _, c := range r.clients {

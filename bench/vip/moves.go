@@ -15,15 +15,15 @@ import (
 const (
 	// requestsPerMove sets the pace: 200 moves are spread over a million requests.
 	requestsPerMove = 5000
-	// hangLimit separates a request that hangs from one that is slow on a busy machine.
+	// hangLimit is the request timeout. It is long, so that a slow request on a busy machine does not count as failed.
 	hangLimit = 10 * time.Second
 )
 
-// moves is what clients noticed of a series of planned moves.
+// moveResults records how a series of planned moves of the virtual IP (VIP) affected clients.
 type moves struct {
 	Moves    int     `json:"moves"`
 	Upgrades int     `json:"proxy_upgrades"`
-	Restarts int     `json:"restarts"` // of the owner's VIP process
+	Restarts int     `json:"restarts"` // moves that were caused by restarting the owner's VIP process
 	Requests int     `json:"requests"`
 	Failed   int     `json:"failed"`
 	Gaps     int     `json:"gaps"` // times that no host had the address
@@ -50,8 +50,8 @@ func (m *moves) count(t testing.TB, attempts []viplab.Attempt) {
 	}
 }
 
-// plannedMoves moves a VIP among three hosts in random order while their proxies are upgraded. Half of the moves follow the
-// previous one within 200 ms, the others after seconds.
+// measurePlannedMoves moves the VIP randomly among three hosts, and upgrades nginx on a random host before every second move.
+// Half of the moves follow the previous move within 200 ms. The others wait for seconds, until the request count has caught up.
 func (b *bench) plannedMoves(t testing.TB) {
 	t.Helper()
 	if b.plan.moves == 0 {
@@ -94,7 +94,8 @@ func (b *bench) plannedMoves(t testing.TB) {
 	m.Gaps = kernel.Shares(t, viplab.Web4(), began).Gaps + kernel.Shares(t, viplab.Web6(), began).Gaps
 }
 
-// move returns the next owner. One move in four is caused by a restart of the VIP process, as in an upgrade of the package.
+// moveVIP moves the VIP and returns its new owner. One time in four, it restarts the owner's VIP process, as a package upgrade does.
+// Otherwise it orders a move to a random other host.
 func (m *moves) move(t testing.TB, l *viplab.Lab, kernel *viplab.Kernel, owner *viplab.Host) *viplab.Host {
 	t.Helper()
 	m.Moves++

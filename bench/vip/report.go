@@ -11,7 +11,7 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// noticed is one event in the result: of both families the worse one, each time.
+// outageSummary is the JSON result for one kind of fault. For each repetition, it uses the longer of the IPv4 and the IPv6 outage.
 type noticed struct {
 	Failed int     `json:"failed"`
 	Min    float64 `json:"min_ms"`
@@ -39,6 +39,7 @@ func outages(list []viplab.Damage) string {
 	return spread(values)
 }
 
+// formatSpread returns "min/median/max".
 func spread(values []float64) string {
 	if len(values) == 0 {
 		return "-"
@@ -47,6 +48,8 @@ func spread(values []float64) string {
 	return fmt.Sprintf("%.0f/%.0f/%.0f", s.Min, s.Median, s.Max)
 }
 
+// report prints the failover times for each fault and implementation, followed by the other parts of the benchmark.
+// In the JSON line, headgate's results with ARP are at the top level, and the others are nested under their names.
 func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-vip"), Machine: stage.Machine(),
@@ -61,7 +64,7 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	var table figure.Table
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
@@ -88,7 +91,7 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 		}
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	result["takeover_1000_ms"] = figure.SpreadOf(f.takeovers).Rounded(1)
 	result["takeover_1000_others_ms"] = figure.SpreadOf(f.beside.taken.longest).Rounded(1)
@@ -105,8 +108,9 @@ planned moves among 3 hosts                   %s
 3 hosts started at once, first owner          %s ms; moves after that: %d
 under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
 
-`, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet, spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+`, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet,
+		spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	if err := reportStaleness(out, f.stale, result); err != nil {
 		return err
@@ -117,7 +121,7 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 	if err := reportLimits(out, f, result); err != nil {
 		return err
 	}
-	return figure.Result(out, result) //nolint:wrapcheck // the writer's own words
+	return figure.Result(out, result) //nolint:wrapcheck // a write error needs no context
 }
 
 func milliseconds(list []time.Duration) []float64 {
@@ -128,6 +132,7 @@ func milliseconds(list []time.Duration) []float64 {
 	return values
 }
 
+// survivalRate returns the fraction of open connections that survived a planned stop.
 func share(s *side) float64 {
 	if s == nil || s.survived.open == 0 {
 		return 0

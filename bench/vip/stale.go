@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	staleRate = 200 // requests a second
-	// staleLimit is how long the benchmark waits for the handover.
+	staleRate = 200 // requests per second
+	// staleTimeout limits the wait for the virtual IP (VIP) to move to the up-to-date host.
 	staleLimit = time.Minute
 )
 
@@ -33,14 +33,15 @@ spec:
   rules: [{host: shop.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
 `
 
-// staleness is what clients noticed while the owner of the VIP served an outdated state.
+// staleResults records the failures that clients saw while the VIP's owner had outdated endpoints.
 type staleness struct {
 	outages []float64 // ms from the fault to the last failed request, for each repetition
 	failed  int
 }
 
-// staleHost measures the worst case of a host that falls behind: its packets to the API server are silently dropped, and the only pod is
-// replaced at the same moment. The hosts have real daemons and a real API server.
+// measureStaleHost measures the worst case for a gateway that misses cluster updates. Its packets to the API server are silently
+// dropped, and at the same moment the only pod is replaced. Requests fail until the other host takes over the VIP.
+// The hosts run real daemons against a real API server.
 func (b *bench) staleHost(t testing.TB) {
 	t.Helper()
 	product.Must(t, product.Use(b.plan.headgate))
@@ -66,7 +67,7 @@ func (b *bench) fallBehind(t testing.TB) {
 	defer clients.Stop()
 	awaitCalm(t, clients)
 
-	// The clients have the same address as the API server, so port 80 stays open.
+	// Block the API server. The clients have the same IP address, so the rules exempt port 80.
 	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
@@ -114,7 +115,7 @@ func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) str
 	return path
 }
 
-// awaitCalm waits for two seconds without a failure, and returns the failures before them.
+// awaitRecovery waits until no request has failed for two seconds, and returns the earlier failures.
 func awaitCalm(t testing.TB, clients *requests.Generator) (failures []requests.Answer) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < staleLimit; {
@@ -137,5 +138,5 @@ func reportStaleness(out io.Writer, s staleness, result map[string]any) error {
 	result["stale_host"] = noticed{Failed: s.failed, Min: outage.Min, Median: outage.Median, Max: outage.Max}
 	_, err := fmt.Fprintf(out, "stale_host: the owner loses the API server, and the pod moves: served again after %s ms, %d failed\n\n",
 		spread(s.outages), s.failed)
-	return err //nolint:wrapcheck // the writer's own words
+	return err //nolint:wrapcheck // a write error needs no context
 }

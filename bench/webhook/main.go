@@ -1,8 +1,8 @@
-// Command webhook is `make bench-webhook`: how long the admission webhook takes for one Ingress among 10,000, behind a real API server.
-// See docs/further-measurements.md.
+// Command webhook implements `make bench-webhook`. It measures how long the admission webhook takes to validate one Ingress in a real
+// API server that has 10,000 Ingresses. See docs/further-measurements.md.
 //
-// Each write is a dry run, and is timed from the client, with all of the API server's work. The same writes without a registration are
-// shown beside it.
+// Each write is a dry run. It is timed at the client, so it includes the API server's own work. As a baseline, the same writes are
+// also timed before the webhook is registered.
 package main
 
 import (
@@ -29,9 +29,9 @@ import (
 const (
 	listen   = "127.0.0.1:9443"
 	services = 200
-	// Every warnEvery-th Ingress has a warning, as in a real cluster.
+	// One in warnEvery Ingresses causes a warning, as in a real cluster.
 	warnEvery = 10
-	budgetP99 = 20 // milliseconds
+	budgetP99 = 20 // the target for p99, in milliseconds
 	prefix    = "nginx.ingress.kubernetes.io/"
 )
 
@@ -40,10 +40,10 @@ type plan struct {
 	ingresses, writes     int
 }
 
-// series are the times of one kind of write, without and with the webhook.
+// series is one kind of write, with its durations.
 type series struct {
 	name          string
-	refused       bool
+	refused       bool // the webhook must reject the write
 	write         func(ctx context.Context, i int) error
 	without, with []time.Duration
 }
@@ -146,7 +146,7 @@ func kindsOfWrites(c *cluster.Cluster, p plan) []*series {
 	}
 }
 
-// time counts each write whose result is not as expected.
+// timeWrites performs the writes of a series and returns their durations. It counts each unexpected result as an error.
 func (f *figures) time(ctx context.Context, p plan, s *series, expected func(error) bool) []time.Duration {
 	times := make([]time.Duration, p.writes)
 	for i := range times {
@@ -159,7 +159,7 @@ func (f *figures) time(ctx context.Context, p plan, s *series, expected func(err
 	return times
 }
 
-// result is the last line. The percentiles are those of all writes together.
+// result is printed as JSON on the report's last line. Its percentiles cover all kinds of writes together.
 type result struct {
 	Ingresses  int     `json:"ingresses"`
 	P50        float64 `json:"p50_ms"`

@@ -17,23 +17,27 @@ import (
 )
 
 const (
+	// holdCommand is the argument that makes this program run holdWebSockets, as a helper process of the benchmark.
 	holdCommand = "hold"
-	allIdle     = "IDLE"
+	// allIdle is the line that the helper prints once all of its WebSockets are open and idle.
+	allIdle = "IDLE"
 )
 
-// hold opens the WebSockets of a share, and keeps them until the process is ended. It keeps only their sockets, and no state of TLS.
+// holdWebSockets opens a batch of WebSockets through the proxy, acting as both client and backend. It exchanges one message on each,
+// and keeps them open until the process is stopped. It only retains the TCP connections, so that the TLS state can be freed.
 func hold(ctx context.Context, order string) error {
 	var s share
 	if err := json.Unmarshal([]byte(order), &s); err != nil {
 		return fmt.Errorf("decode the share: %w", err)
 	}
-	kept := make(chan net.Conn, 2*s.Sockets) // both ends of each
+	// This channel is never read. It keeps both ends of each WebSocket reachable, so that the garbage collector does not close them.
+	kept := make(chan net.Conn, 2*s.Sockets)
 	defer runtime.KeepAlive(kept)
 	l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", s.backend())
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
-	ended := make(chan error, 1) // the goroutine must end
+	ended := make(chan error, 1)
 	go func() {
 		ended <- http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if conn, err := load.AcceptUpgrade(w); err == nil {
@@ -50,7 +54,7 @@ func hold(ctx context.Context, order string) error {
 	return errors.Join(err, <-ended)
 }
 
-// echoOnce sends a whole message back at once, so that it fills the proxy's buffer. The client notices a failure.
+// echoOnce reads one message and sends it back in a single write, so that it fills the proxy's buffer. The client reports any error.
 func echoOnce(conn net.Conn, size int) {
 	message := make([]byte, size)
 	if _, err := io.ReadFull(conn, message); err == nil {
@@ -70,7 +74,7 @@ func (s share) open(ctx context.Context, message []byte, kept chan<- net.Conn) e
 	}
 	kept <- conn
 	if s.TLS {
-		//nolint:gosec // the names are made up
+		//nolint:gosec // the hostnames have no real certificates
 		conn = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
 	}
 	if err := load.Upgrade(conn, host); err != nil {

@@ -1,5 +1,5 @@
-// Command websockets is `make bench-websockets`: the memory that nginx's workers need for 100,000 idle WebSockets, by what these have
-// carried before and by the size of the buffers. See docs/performance.md.
+// Command websockets implements `make bench-websockets`. It measures the memory that the nginx workers need for 100,000 idle
+// WebSockets. It varies TLS, the buffer size, and the size of the message that each WebSocket has carried. See docs/performance.md.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run. The flags in main describe them.
 type plan struct {
 	headgate string
 	sockets  int
@@ -23,8 +23,9 @@ type plan struct {
 }
 
 func main() {
+	// The benchmark starts copies of itself that hold the connections.
 	if len(os.Args) == 3 && os.Args[1] == holdCommand {
-		_, _ = fmt.Fprintln(os.Stderr, hold(context.Background(), os.Args[2])) //nolint:forbidigo // a main makes the one
+		_, _ = fmt.Fprintln(os.Stderr, hold(context.Background(), os.Args[2])) //nolint:forbidigo // the root context
 		return
 	}
 	p := plan{sockets: 100_000}
@@ -41,11 +42,11 @@ func main() {
 	}.Main())
 }
 
-// row is one kind of WebSockets, and what the workers need for them.
+// testCase is one combination of settings. Its exported fields are the result.
 type row struct {
 	scheme  string // "ws" or "wss"
-	message int    // bytes that each has carried in both directions
-	small   bool   // the buffers have 4 KiB, as in ingress-nginx
+	message int    // sent once in each direction before the WebSocket goes idle
+	small   bool   // 4 KiB, as in ingress-nginx
 
 	Sockets int     `json:"sockets"`
 	MiB     float64 `json:"mib"`

@@ -21,8 +21,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// perHolder are the WebSockets of one process, and of one worker. Each takes two files, and two of a worker's 16,384 connections.
-// A worker admits WebSockets up to 80 % of those.
+// maxBatchSize is the number of WebSockets per helper process and per nginx worker. Each WebSocket needs two file descriptors and two
+// of a worker's 16,384 connections, and a worker uses at most 80% of its connections for WebSockets.
 const perHolder = 6400
 
 const ingressText = `---
@@ -38,7 +38,8 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}
 `
 
-// measure has a stage of its own, so that one row's memory is free before the next one begins.
+// measure opens the WebSockets, and records the memory growth of the nginx workers.
+// It stops all processes at the end, so that their memory is free for the next test case.
 func (r *row) measure(ctx context.Context, binary string) (err error) {
 	s, err := stage.New()
 	if err != nil {
@@ -62,7 +63,7 @@ func (r *row) measure(ctx context.Context, binary string) (err error) {
 		return fmt.Errorf("%d workers for %d shares: %w", len(workers), len(shares), err)
 	}
 	for i, each := range shares {
-		// nginx gives most connections to its first workers, even when those are full. So the others are stopped meanwhile.
+		// nginx gives most connections to its first workers, even if they are full. Suspend all other workers, so that worker i gets this batch.
 		others := slices.Concat(workers[:i], workers[i+1:])
 		if err := errors.Join(signal(others, syscall.SIGSTOP), startHolder(ctx, s, each), signal(others, syscall.SIGCONT)); err != nil {
 			return err
@@ -110,7 +111,7 @@ func (r *row) startGateway(ctx context.Context, s *stage.Stage, binary string, s
 	})
 }
 
-// startHolder returns once all WebSockets of the share are open and idle.
+// startHolder starts a helper process for a batch, and waits until all of its WebSockets are open and idle.
 func startHolder(ctx context.Context, s *stage.Stage, of share) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -167,15 +168,16 @@ func allOpen(ctx context.Context, g *edge.Gateway, sockets int) error {
 	return nil
 }
 
-// share is the WebSockets of one process, which is both their client and their backend.
+// batch describes the WebSockets of one helper process, which acts as both their client and their backend.
 type share struct {
-	Number, Sockets, Message int
+	Number, Sockets, Message int // index of the batch; number of WebSockets; message size in bytes
 	TLS                      bool
 }
 
 func (s share) name() string { return fmt.Sprint("h", s.Number) }
 
-// address is that of the backend, and the one at which the clients reach the proxy: no two shares compete for ports.
+// address is the IP address of the batch's backend, and also the address at which its clients connect to the proxy.
+// Each batch has its own address, so that batches do not compete for source ports.
 func (s share) address() string { return cluster.Peer(s.Number) }
 
 func (s share) backend() string { return fmt.Sprint(s.address(), ":", cluster.BackendPort) }

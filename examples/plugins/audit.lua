@@ -1,5 +1,5 @@
--- Reports who has changed what to an HTTP collector, as one JSON object for each request. The
--- client does not wait for that. A report is lost if the collector is down.
+-- An audit log: for each request that may change data, this plugin posts a JSON record to an HTTP
+-- collector. The client does not wait for that, and the record is lost if the collector is down.
 return {
     schema = {
         url = { type = "url", required = true, doc = "where the reports are posted" },
@@ -8,6 +8,7 @@ return {
             default = { "POST", "PUT", "PATCH", "DELETE" }, doc = "the requests to report" },
     },
 
+    -- The log hook runs after the response has been sent. `r` is the request.
     log = function(r, config)
         for _, method in ipairs(config.methods) do
             if r.method == method then

@@ -1,5 +1,8 @@
--- Bans a client that gets too many error answers, as fail2ban does. It stops guessing at a login
--- form and scans for known files. Each edge host counts for itself.
+-- Bans a client IP that gets too many error responses, as fail2ban does. That stops password guessing
+-- and scans for well-known files. Each gateway host keeps its own counters.
+--
+-- `r` is the request. r:count(key) reads a counter. r:count(key, amount, seconds) adds to the counter
+-- and returns its new value. The counter expires `seconds` after it was created.
 return {
     schema = {
         statuses = { type = "list", items = { type = "integer", min = 400, max = 599 },
@@ -11,6 +14,7 @@ return {
             doc = "how long a ban lasts" },
     },
 
+    -- Runs before the request goes to the backend.
     access = function(r, config)
         if r:count("banned " .. r.client) > 0 then
             r.ctx.banned = true
@@ -18,10 +22,12 @@ return {
         end
     end,
 
+    -- Runs after the response has been sent.
     log = function(r, config)
         for _, status in ipairs(config.statuses) do
             if r.status == status and not r.ctx.banned then
                 local failures = r:count("failures " .. r.client, 1, config.window)
+                -- The second call starts the ban. It returns 1 only the first time, so a ban is logged once.
                 if failures >= config.failures
                     and r:count("banned " .. r.client, 1, config.seconds) == 1 then
                     r:log("warn", r.client .. " is banned for " .. config.seconds .. " s")

@@ -1,33 +1,36 @@
--- Puts a piece of HTML at the end of each page: a notice of planned maintenance, a mark for the
--- staging system, or a script for statistics. The page is passed on as it comes.
-local END = "</body>"
+-- Inserts HTML before </body> in each page, such as a maintenance notice, a label for a staging
+-- system, or an analytics script. The response is streamed, not buffered.
+local END_TAG = "</body>"
 
 return {
     schema = {
         html = { type = "string", required = true, doc = "what goes before </body>" },
     },
 
+    -- Runs on the response headers. Only uncompressed HTML can be edited.
     header = function(r)
-        local kind = (r:response_header("Content-Type") or ""):lower()
-        if kind:sub(1, 9) ~= "text/html" or r:response_header("Content-Encoding") then
+        local content_type = (r:response_header("Content-Type") or ""):lower()
+        if content_type:sub(1, 9) ~= "text/html" or r:response_header("Content-Encoding") then
             r:skip_body()
         end
     end,
 
-    body = function(r, config, piece, last)
+    -- Runs for each chunk of the response body, and returns its replacement, or nil to keep it.
+    -- r.ctx is a table that lives as long as the request.
+    body = function(r, config, chunk, is_last)
         if r.ctx.done then
             return
         end
-        local text = (r.ctx.held or "") .. piece
-        local at = text:lower():find(END, 1, true)
-        if at then
+        local text = (r.ctx.held or "") .. chunk
+        local tag_start = text:lower():find(END_TAG, 1, true)
+        if tag_start then
             r.ctx.done = true
-            return text:sub(1, at - 1) .. config.html .. text:sub(at)
-        elseif last then
+            return text:sub(1, tag_start - 1) .. config.html .. text:sub(tag_start)
+        elseif is_last then
             return text
         end
-        -- The tag may begin in this piece and end in the next.
-        r.ctx.held = text:sub(1 - #END)
-        return text:sub(1, -#END)
+        -- The tag may be split across two chunks, so hold back the last #END_TAG - 1 bytes.
+        r.ctx.held = text:sub(1 - #END_TAG)
+        return text:sub(1, -#END_TAG)
     end,
 }

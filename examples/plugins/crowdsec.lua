@@ -1,11 +1,12 @@
--- A bouncer for CrowdSec: it refuses the client IPs and networks that CrowdSec has banned.
--- The task copies the bans from CrowdSec's local API into a shared set, so no request waits for
--- CrowdSec. While CrowdSec is down, the known bans stay in force until they expire.
+-- A CrowdSec bouncer: this plugin rejects the client IPs and networks that CrowdSec has banned.
+-- A background task copies the bans from CrowdSec's local API into a shared set, so no request waits
+-- for CrowdSec. While CrowdSec is down, the known bans stay in force until they expire.
+-- `t` is the API for background tasks, and `r` is the current request.
 local LONGEST_LIFETIME = 31 * 24 * 3600
 local SECONDS_PER_UNIT = { h = 3600, m = 60, s = 1 }
 
 -- Converts a duration such as "3h59m58.5s" or "-12s" to seconds.
-local function seconds_of(duration)
+local function parse_duration(duration)
     local seconds = 0
     for amount, unit in duration:gmatch("([%d.]+)([^%d.]+)") do
         seconds = seconds + tonumber(amount) * (SECONDS_PER_UNIT[unit] or 0)
@@ -13,28 +14,28 @@ local function seconds_of(duration)
     return duration:sub(1, 1) == "-" and 0 or seconds
 end
 
--- Applies one decision from the list "new" or "deleted". The value of a ban is the time of the poll
--- that has brought it. A response can delete an old ban of an address and add a new one, in either
--- order, so a poll never deletes what it has added itself.
-local function apply(t, decision, list, poll)
+-- Applies one decision from the list "new" or "deleted", and returns whether that succeeded.
+-- One response can delete an address's old ban and add a new ban, in either order. So each ban stores
+-- the time of the poll that added it, and a poll never deletes a ban that has its own time.
+local function apply_decision(t, decision, list, poll_time)
     if list == "new" then
-        local seconds = math.min(seconds_of(decision.duration), LONGEST_LIFETIME)
-        return seconds < 1 or t:set_network("bans", decision.value, poll, seconds)
-    elseif list == "deleted" and t:get_network("bans", decision.value) ~= poll then
+        local seconds = math.min(parse_duration(decision.duration), LONGEST_LIFETIME)
+        return seconds < 1 or t:set_network("bans", decision.value, poll_time, seconds)
+    elseif list == "deleted" and t:get_network("bans", decision.value) ~= poll_time then
         t:set_network("bans", decision.value, nil)
     end
     return true
 end
 
 local function fetch_decisions(t, config, query)
-    local poll, skipped, reason = os.time(), 0, nil
+    local poll_time, skipped, reason = os.time(), 0, nil
     local request = {
         path = "/v1/decisions/stream", query = query, timeout = 60,
         headers = { ["X-Api-Key"] = config.key, ["User-Agent"] = "headgate-bouncer/v1" },
     }
     local done, err = t:each_item(config.url, request, function(decision, list)
         if decision.type:lower() == "ban" then
-            local applied, why = apply(t, decision, list, poll)
+            local applied, why = apply_decision(t, decision, list, poll_time)
             if not applied then
                 skipped, reason = skipped + 1, why
             end
@@ -62,15 +63,18 @@ return {
             doc = "return 503 until the bans have been downloaded once" },
     },
 
+    -- Polls CrowdSec, and returns the number of seconds until the next poll.
     task = function(t, config)
-        local source = "downloaded from " .. crypto.sha256(config.url .. " " .. config.key)
-        local downloaded = t:get_shared(source)
-        local age = downloaded and os.time() - downloaded
+        -- This key holds the time of the last full download. A new URL or API key forces a new download.
+        local download_key = "downloaded from " .. crypto.sha256(config.url .. " " .. config.key)
+        local downloaded_at = t:get_shared(download_key)
+        local age = downloaded_at and os.time() - downloaded_at
         local wants_all = not age or age < 0 or age >= config.fullInterval
-        -- CrowdSec sends each change only once. If this poll fails, the next one must ask for all.
-        t:set_shared(source, nil)
+        -- CrowdSec sends each change only once, so a failed poll must be followed by a full download.
+        -- Clear the time now, and restore it only after the poll has succeeded.
+        t:set_shared(download_key, nil)
         fetch_decisions(t, config, wants_all and "startup=true" or nil)
-        t:set_shared(source, wants_all and os.time() or downloaded, LONGEST_LIFETIME)
+        t:set_shared(download_key, wants_all and os.time() or downloaded_at, LONGEST_LIFETIME)
         t:set_shared("ready", true, LONGEST_LIFETIME)
         return config.interval
     end,

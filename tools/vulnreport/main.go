@@ -1,8 +1,8 @@
-// Command vulnreport reads govulncheck's JSON stream from standard input, prints
-// one line a vulnerability that the scanned code really calls, and exits with 1
-// when a newer version of the dependency or of Go fixes one of them, with 2 when
-// the stream is not a whole one. One that nobody has fixed yet is a warning: there
-// is nothing to upgrade to. It scans nothing itself.
+// Command vulnreport summarizes govulncheck's JSON output, which it reads from standard input. It prints one line for each
+// vulnerability that the scanned code actually calls.
+//
+// It exits with 1 if upgrading a dependency or Go would fix one of them, and with 2 if the input is invalid or incomplete.
+// A vulnerability without a fix is only a warning, because there is no version to upgrade to.
 package main
 
 import (
@@ -26,8 +26,7 @@ func main() {
 	}
 }
 
-// message is the part of govulncheck's protocol (-format json) that decides; each message
-// holds one of its fields, and the first is the config.
+// message holds the relevant fields of a govulncheck message (-format json). At most one field is set. The first message is the config.
 type message struct {
 	Config  *struct{} `json:"config"`
 	Finding *finding  `json:"finding"`
@@ -43,17 +42,17 @@ type frame struct {
 	Module   string `json:"module"`
 	Version  string `json:"version"`
 	Package  string `json:"package"`
-	Function string `json:"function"` // empty: only imported or required, not called
+	Function string `json:"function"` // empty if the vulnerable code is only imported or required, but not called
 	Receiver string `json:"receiver"`
 }
 
-// report holds one line for each vulnerability that is called, sorted.
+// report has one line for each called vulnerability. Both lists are sorted.
 type report struct {
 	fixed, unfixed []string
-	oldGo          bool // one of the fixed ones lies in the standard library
+	oldGo          bool // set if a fixable vulnerability is in the standard library
 }
 
-// read fails on a stream that is not govulncheck's: silence would look like "nothing found".
+// readReport parses govulncheck's output. It fails if the config message is missing, so that empty input does not pass as a clean scan.
 func read(r io.Reader) (report, error) {
 	var (
 		result report

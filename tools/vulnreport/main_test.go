@@ -8,6 +8,7 @@ import (
 
 const config = `{"config": {"protocol_version": "v1.0.0"}}`
 
+// GO-1 and GO-3 are called and have a fix. GO-4 and GO-5 are called and have no fix. GO-2 is only imported, and must be ignored.
 func TestReadFailsOnlyOnWhatIsCalledAndFixed(t *testing.T) {
 	stream := config + `
 {"osv": {"id": "GO-1"}}
