@@ -14,6 +14,10 @@ import (
 	"headgate/sync/nginx/defaultcert"
 )
 
+// TestExplicitDefaultsReachTheRoutes covers keys that the configuration sets explicitly to their default value.
+// Such a value is enforced more strictly than an unset key, so the affected routes get a flag:
+//   - FixedTimeout: a Gateway API route does not extend the read timeout for streamed responses.
+//   - MustBuffer: a request body that does not fit on the disk is rejected instead of streamed.
 func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	type flags struct{ fixedTimeout, mustBuffer bool }
 	for settings, want := range map[string]map[model.HostName]flags{
@@ -23,6 +27,7 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 		"ingressDefaults: {proxyRequestBuffering: true}": {"route.test": {}, "ingress.test": {mustBuffer: true}, "streamed.test": {}},
 	} {
 		a := newAdoption(t)
+		// Each object serves the hostname "<name>.test".
 		a.route("route", "{"+toWeb+"}")
 		a.ingress("ingress", "")
 		a.ingress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
@@ -42,6 +47,8 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	}
 }
 
+// TestReloadNoticesExplicitDefaultRetries checks that adding or removing the retry conditions changes nginx.conf, even if they are set
+// to their default value, "error timeout".
 func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	load := func(overrides ...config.Override) config.Config {
 		c, err := config.Load(os.DevNull, overrides, config.NoSource)

@@ -22,6 +22,7 @@ import (
 	"headgate/sync/source/lastgood"
 )
 
+// TestStatus checks that the reports of the daemon's components end up in the right fields of the status.
 func TestStatus(t *testing.T) {
 	at := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	base := Base("v1", 42, at)
@@ -80,6 +81,8 @@ func TestStatus(t *testing.T) {
 	}
 }
 
+// TestStatusOfTheLastKnownGood covers a daemon that has built nothing yet, while the proxy serves the state that was stored on disk.
+// The status must show the revision and the counts of that stored state.
 func TestStatusOfTheLastKnownGood(t *testing.T) {
 	pushed := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	got := Status(admin.Status{}, Reports{

@@ -1,6 +1,6 @@
-// Package defaultcert keeps the self-signed certificate for names that have none of their own. It is generated once and stored in the state
-// directory, so that clients and monitoring see the same one after a restart. It never replaces a valid pair, and deletes nothing.
-// daemon calls it at the start.
+// Package defaultcert provides the self-signed certificate that the proxy serves for hostnames without a certificate of their own.
+// The daemon generates it at its first start and stores it in the state directory, so that clients and monitoring see the same
+// certificate after a restart. The package never replaces a valid certificate and key, and deletes no files.
 package defaultcert
 
 import (
@@ -23,22 +23,23 @@ import (
 	"headgate/internal/statefile"
 )
 
-// CommonName is what the generated certificate says about itself.
+// CommonName is the subject of the generated certificate. It distinguishes that certificate from an administrator's own.
 const CommonName = "headgate default certificate"
 
-// lifetime of the generated certificate, in years.
 const lifetime = 10
 
-// Files are the paths of a PEM pair.
+// Files holds the paths of the certificate and its key, both in PEM format.
 type Files struct {
 	Certificate, Key string
 	NotAfter         time.Time // when the certificate expires
-	// Refused says why the pair that was there is not used, and where it is now; nil when there was none or it is.
+	// Refused is set if the existing files were unusable. It gives the reason, and the names under which they were kept.
 	Refused error
 }
 
-// Ensure returns the pair in stateDir, and generates one if there is none or ours has expired. A damaged, mismatched or incomplete pair is set
-// aside, because it may be the administrator's own, and the proxy cannot start without a certificate.
+// Ensure returns the certificate and key in stateDir. It generates them if they are missing, or if a generated certificate has expired.
+//
+// It also generates them if the files are damaged, mismatched or incomplete, because the proxy cannot start without a certificate. The
+// old files may be the administrator's own, so they are kept with the suffix ".refused".
 func Ensure(stateDir string, now time.Time) (Files, error) {
 	files := Files{Certificate: filepath.Join(stateDir, "default.crt"), Key: filepath.Join(stateDir, "default.key")}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)
@@ -62,7 +63,7 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 	return files, nil
 }
 
-// generate writes the key first: a certificate without its key is then never seen as a whole pair.
+// generate creates a self-signed certificate. It writes the key first, so that a crash cannot leave a certificate without its key.
 func generate(files Files, now time.Time) (Files, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -75,13 +76,13 @@ func generate(files Files, now time.Time) (Files, error) {
 	template := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: CommonName},
-		// A host whose clock is a little behind accepts it, too.
+		// Backdate the certificate for clients whose clocks are slightly behind.
 		NotBefore:   now.Add(-time.Hour),
 		NotAfter:    now.AddDate(lifetime, 0, 0),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		DNSNames:    []string{"headgate.invalid"},
-		// Nobody shall be able to sign with it.
+		// Mark the certificate as "not a CA", so that it cannot sign other certificates.
 		BasicConstraintsValid: true,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)

@@ -13,6 +13,7 @@ import (
 
 func at() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
+// mustEnsure calls Ensure, and also returns the contents of the certificate file.
 func ensure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 	t.Helper()
 	files, err := Ensure(dir, now)
@@ -41,7 +42,7 @@ func TestMadeOnceAndKept(t *testing.T) {
 		t.Errorf("certificate %v, until %v, CA %t, %v", leaf.Subject, leaf.NotAfter, leaf.IsCA, leaf.PublicKeyAlgorithm)
 	}
 	if !files.NotAfter.Equal(leaf.NotAfter) {
-		t.Errorf("told to expire %v, expires %v", files.NotAfter, leaf.NotAfter)
+		t.Errorf("Ensure reports the expiry %v, but the certificate has %v", files.NotAfter, leaf.NotAfter)
 	}
 	for path, want := range map[string]os.FileMode{files.Key: 0o640, files.Certificate: 0o644} {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != want {
@@ -58,13 +59,13 @@ func TestAnExpiredOneIsMadeAnew(t *testing.T) {
 	}
 }
 
-// A pair that cannot be used must not keep the proxy from starting, and may be somebody's own.
+// Unusable files must not keep the proxy from starting. They may be the administrator's own, so they are renamed and not deleted.
 func TestWhatCannotBeUsedIsSetAside(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		spoil    func(Files) error
-		aside    []string
-		contents string // of the last one
+		aside    []string // the files that must get the suffix ".refused"
+		contents string   // how the last file in wantRenamed must begin
 	}{
 		{"empty certificate", func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) }, []string{"default.key", "default.crt"}, ""},
 		{"empty key", func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) }, []string{"default.crt", "default.key"}, ""},

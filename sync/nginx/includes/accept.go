@@ -14,30 +14,31 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Trial is a configuration that the files are tried in.
+// Validator tests the administrator's files of custom nginx directives, by including them in a complete nginx.conf.
 type Trial struct {
-	// Dir holds the folders of the contexts.
-	Dir    string
+	// Dir has one subfolder per nginx context: main, http, server and location.
+	Dir string
+	// Model and Layout are the inputs for rendering the rest of nginx.conf.
 	Model  *model.Model
 	Layout nginxconf.Layout
-	// Test is Proxy.Test.
+	// Test runs `nginx -t` on a configuration.
 	Test func(context.Context, nginxproc.Conf) error
 }
 
-// Result is what Accept has found.
+// Result is the outcome of Accept.
 type Result struct {
-	// Files are those for nginx.conf. They include stand-ins for the missing files that restrict access.
+	// Files are the files to include in nginx.conf. A missing file that restricts access is replaced by a safe fallback.
 	Files Set
-	// Remembered are the last good versions, to store and to pass to the next Accept. They include the missing files.
+	// LastGood has the last good version of each file, including the missing files. Store it, and pass it to the next Accept.
 	Remembered Set
-	// Refused has a reason for each refused file, which names the file, and the line where that is known.
+	// Refused has one message per rejected file, with the path and, if known, the line number.
 	Refused []string
-	// Missing names the files that were in force, and of which nginx accepts no version any more. Each entry says what applies instead.
+	// Missing lists the previously active files of which nginx now rejects every version. Each entry says what applies instead.
 	Missing []string
 }
 
-// Accept reads the folders, and finds the files that nginx accepts together. A file that is refused keeps its version in last. If
-// nginx refuses that version, too, the file is missing, and its access control fails closed.
+// Accept reads the files in Dir, and returns a set of them that nginx accepts together. A rejected file falls back to its version in
+// lastGood. If nginx rejects that version too, the file counts as missing, and its access control fails closed.
 func (t Trial) Accept(ctx context.Context, last Set) Result {
 	wanted, refused := read(t.Dir, last)
 	if len(wanted) == 0 || t.Try(ctx, wanted) == nil {
@@ -46,12 +47,13 @@ func (t Trial) Accept(ctx context.Context, last Set) Result {
 	accepted := last
 	if err := t.Try(ctx, last); err != nil {
 		if len(last) == 0 || t.Try(ctx, nil) != nil {
-			// No file is at fault, so none is judged. Those that are kept may restrict access.
+			// The test fails even without any file, so it says nothing about the files. Keep the old files, which may restrict access.
 			return Result{Files: last, Remembered: last, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))}
 		}
-		accepted = nil // as after a module was removed
+		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
 	accepted, reasons := t.apply(ctx, accepted, changes(accepted, wanted))
+	// lostFiles lists the last good versions of the files that still exist on disk but have no accepted version.
 	lost := func() Set {
 		return slices.DeleteFunc(slices.Clone(last), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
@@ -68,15 +70,15 @@ func (t Trial) Accept(ctx context.Context, last Set) Result {
 	return result
 }
 
-// AcceptFirst is Accept for a host that has no last good versions, such as a new one. The files on disk are then the only record
-// of what should be in force, so those that nginx refuses count as missing.
+// AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of
+// the intended access control, so any file that nginx rejects counts as missing.
 func (t Trial) AcceptFirst(ctx context.Context) Result {
 	onDisk, _ := read(t.Dir, nil) // Accept reports the files that cannot be read
 	return t.Accept(ctx, onDisk)
 }
 
-// apply makes as many of the changes as nginx accepts, and returns a reason for each of the others. One change may need another, so
-// those that fail are tried again as long as any succeeds.
+// applyChanges adds the pending changes to accepted one by one, and returns the new set and a message per rejected change.
+// A change may depend on a later change, so the rejected changes are retried until a round makes no progress.
 func (t Trial) apply(ctx context.Context, accepted, waiting Set) (Set, []string) {
 	for {
 		var failed Set
@@ -96,7 +98,7 @@ func (t Trial) apply(ctx context.Context, accepted, waiting Set) (Set, []string)
 	}
 }
 
-// Try has nginx test the configuration with these files.
+// Validate renders nginx.conf with these files included, and lets nginx test it.
 func (t Trial) Try(ctx context.Context, files Set) error {
 	t.Layout.Includes = files
 	rendered, err := nginxconf.Render(t.Model, t.Layout)
@@ -110,7 +112,7 @@ func (t Trial) Try(ctx context.Context, files Set) error {
 	return t.Test(ctx, conf)
 }
 
-// changes lists the files that differ. Those that are gone have no Hash.
+// changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
 func changes(from, to Set) (changed Set) {
 	for _, file := range to {
 		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.Copy() == file.Copy() }) {
@@ -125,12 +127,14 @@ func changes(from, to Set) (changed Set) {
 	return changed
 }
 
+// These patterns match nginx's error messages. errorLocation captures the file name and line in "... in /path/file.conf:12".
 var (
 	inFile          = regexp.MustCompile(` in /.*/([^/]+):(\d+)$`)
 	unknownVariable = regexp.MustCompile(`^unknown "(\w+)" variable`)
 )
 
-// reason says why nginx refused the files after a change to one of them, in terms of the administrator's files.
+// describeError explains why nginx rejected the set after the file `changed` was changed. nginx reads copies of the files under
+// generated names, so the message is rewritten to name the administrator's original file.
 func (t Trial) reason(changed nginxconf.Include, files Set, err error) string {
 	path := pathOf(t.Dir, changed)
 	if changed.Hash == "" {
@@ -152,7 +156,8 @@ func (t Trial) reason(changed nginxconf.Include, files Set, err error) string {
 			return fmt.Sprintf("%s: line %s: %s%s", path, at[2], message[:len(message)-len(at[0])], advice(file, message))
 		}
 	}
-	if variable := unknownVariable.FindStringSubmatch(message); variable != nil { // nginx names no line
+	// nginx gives no line number, so search for the variable
+	if variable := unknownVariable.FindStringSubmatch(message); variable != nil {
 		if at := regexp.MustCompile(`\$\{?` + variable[1] + `\b`).FindIndex(changed.Text); at != nil {
 			return fmt.Sprintf("%s: line %d: %s", path, 1+bytes.Count(changed.Text[:at[0]], []byte("\n")), message)
 		}

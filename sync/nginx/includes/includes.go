@@ -1,5 +1,5 @@
-// Package includes reads the administrator's own nginx directives, finds the files that nginx accepts, and remembers their last
-// good versions (docs/howto/nginx-directives.md). gateway/nginxconf includes them.
+// Package includes reads the administrator's files of custom nginx directives, finds out which of them nginx accepts, and stores their
+// last good versions (docs/howto/nginx-directives.md). The package gateway/nginxconf includes the files in nginx.conf.
 package includes
 
 import (
@@ -21,7 +21,7 @@ const (
 	maxFileBytes = 4 << 20
 )
 
-// Set lists files by context, and then by name. That is the order in which nginx reads them.
+// Set is a list of files in the order in which nginx reads them: by nginx context (main, http, server, location), and then by name.
 type Set []nginxconf.Include
 
 func compare(a, b nginxconf.Include) int {
@@ -29,7 +29,8 @@ func compare(a, b nginxconf.Include) int {
 	return cmp.Or(slices.Index(contexts, a.Context)-slices.Index(contexts, b.Context), strings.Compare(a.Name, b.Name))
 }
 
-// Equal compares names and contents.
+// Equal reports whether both sets have the same files with the same contents. It compares the names of the copies that nginx reads,
+// which contain a hash of the contents.
 func (s Set) Equal(other Set) bool {
 	return slices.EqualFunc(s, other, func(a, b nginxconf.Include) bool { return a.Copy() == b.Copy() })
 }
@@ -39,7 +40,7 @@ func (s Set) has(file nginxconf.Include) bool {
 	return slices.ContainsFunc(s, func(i nginxconf.Include) bool { return compare(i, file) == 0 })
 }
 
-// with returns a copy in which the file has this version. One without a Hash is removed.
+// with returns a copy of s that contains this version of the file. If the file's Hash is empty, the file is removed instead.
 func (s Set) with(file nginxconf.Include) Set {
 	next := slices.DeleteFunc(slices.Clone(s), func(i nginxconf.Include) bool { return compare(i, file) == 0 })
 	if file.Hash != "" {
@@ -53,7 +54,8 @@ func pathOf(dir string, i nginxconf.Include) string {
 	return filepath.Join(dir, string(i.Context), i.Name)
 }
 
-// read returns the files below dir. Where one cannot be used, it returns the version in last, and the reason.
+// readAll reads the files in the context folders below dir. For a file or folder that is unreadable or invalid, it returns the
+// versions in lastGood, and adds a message to refused.
 func read(dir string, last Set) (wanted Set, refused []string) {
 	keep := func(path string, why error, same func(nginxconf.Include) bool) {
 		refused = append(refused, fmt.Sprintf("%s: %v", path, why))
@@ -102,7 +104,7 @@ func readFile(path string, context nginxconf.Context) (nginxconf.Include, error)
 	return nginxconf.NewInclude(context, filepath.Base(path), text)
 }
 
-// stored is a file in the state folder.
+// storedFile is the JSON form in which Save stores one file.
 type stored struct {
 	Context nginxconf.Context `json:"context"`
 	Name    string            `json:"name"`
@@ -110,7 +112,7 @@ type stored struct {
 	Text    []byte            `json:"text"`
 }
 
-// Load returns what Save stored last. It changes nothing, so the proxy's unit may call it.
+// Load returns the set that Save stored. It writes nothing, so the proxy's systemd unit may call it too.
 func Load(path string) (Set, error) {
 	files, err := statefile.Read(path, statefile.JSON[[]stored])
 	var s Set

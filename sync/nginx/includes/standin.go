@@ -10,18 +10,22 @@ import (
 	"headgate/gateway/snippet/nginxsyntax"
 )
 
-// standIn returns what nginx loads in place of a file that it no longer accepts, so that the file's access control does not
-// disappear. If the file only has allow and deny rules for that, the stand-in consists of those. Any other access control fails
-// closed. needed is false for a file that restricts nothing. effect describes the result for the status.
+// fallbackFor returns a replacement for a file of custom directives that nginx no longer accepts. Simply leaving the file out would
+// remove its access control. So:
+//   - If the file restricts access only with allow and deny rules, the replacement contains just these rules.
+//   - If it has any other access control, or cannot be parsed, the replacement fails closed: all routes return 503.
+//   - If it does not restrict access, needed is false.
+//
+// effect describes the outcome for `headgate status`.
 func standIn(file nginxconf.Include) (replacement nginxconf.Include, effect string, needed bool) {
 	directives, err := nginxsyntax.Parse(string(file.Text))
 	closed := err != nil
 	var rules strings.Builder
 	for _, d := range directives {
 		switch {
-		case file.Context == nginxconf.MainContext:
+		case file.Context == nginxconf.MainContext: // the main context has no access control
 		case file.Context == nginxconf.HTTPContext:
-			// Servers of the administrator's own disappear together with their restrictions.
+			// Ignore the restrictions inside the file's own server blocks, because those servers disappear with the file.
 			closed = closed || d.Name == "ssl_verify_client"
 		case isAddressRule(d):
 			fmt.Fprintf(&rules, "%s %s;\n", d.Name, d.Args[0])
@@ -41,7 +45,7 @@ func standIn(file nginxconf.Include) (replacement nginxconf.Include, effect stri
 	return replacement, "only its allow and deny rules apply", true
 }
 
-// isAddressRule reports whether d is an allow or deny that nginx accepts whatever else the host lacks.
+// isAddressRule reports whether d is a well-formed allow or deny directive. nginx always accepts it, because it depends on nothing else.
 func isAddressRule(d nginxsyntax.Directive) bool {
 	if (d.Name != "allow" && d.Name != "deny") || len(d.Args) != 1 || d.HasBlock {
 		return false
@@ -56,7 +60,7 @@ func restricts(name string) bool {
 	return strings.HasPrefix(name, "auth_") || slices.Contains([]string{"allow", "deny", "return", "internal"}, name)
 }
 
-// closingFile makes every route return 503. Its name sorts before those of other files, so nginx runs it first.
+// failClosedFile returns a file that makes every route return 503. Its name sorts before other file names, so nginx runs it first.
 func closingFile() nginxconf.Include {
 	file, err := nginxconf.NewInclude(nginxconf.LocationContext, "--closed.conf", []byte("return 503;\n"))
 	if err != nil {

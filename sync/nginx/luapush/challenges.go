@@ -7,7 +7,7 @@ import (
 	"net/http"
 )
 
-// SetTokens replaces what the proxy answers to HTTP-01, by host name and token with a slash between them (PUT /v1/challenges).
+// SetTokens replaces the proxy's responses to ACME HTTP-01 challenges. The map's keys have the form "hostname/token".
 func (c *Client) SetTokens(ctx context.Context, answers map[string]string) error {
 	body, err := json.Marshal(answers)
 	if err != nil {

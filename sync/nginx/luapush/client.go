@@ -1,5 +1,6 @@
-// Package luapush is the client of the proxy's control socket (docs/internals/interfaces.md). It reads the proxy's state and sends pushes, and
-// turns the answers into values and sentinel errors. gateway/plan decides what a push holds, and sync/reconcile when it is sent.
+// Package luapush is the HTTP client for the control socket of the Lua code in nginx, the proxy (docs/internals/interfaces.md).
+// It reads the proxy's state, and sends "pushes": updates of routes, endpoints and certificates that need no reload.
+// The package gateway/plan computes the contents of a push, and sync/reconcile decides when to send it.
 package luapush
 
 import (
@@ -26,9 +27,9 @@ type Config struct {
 	// Pusher names this process to the proxy, so that two daemons can be told apart. "" makes a
 	// random name.
 	Pusher string
-	// Timeout bounds each request, a part of a push included; 0 means 5 s.
+	// Timeout limits each HTTP request; 0 means 5 s. A large push consists of several requests.
 	Timeout time.Duration
-	// FailFastWhenFull makes a call return ErrFull at once. By default, it keeps trying until Timeout.
+	// FailFastWhenFull makes a call return ErrFull at once if the proxy has no free connection. By default, the call retries until Timeout.
 	FailFastWhenFull bool
 }
 
@@ -69,8 +70,8 @@ func New(c Config) *Client {
 					defer cancel()
 					return dialWatched(ctx, c.Socket)
 				},
-				// nginx closes after each answer. The pool would hold only the unused connections of cancelled
-				// requests, and a worker cannot end while it has one.
+				// nginx closes the connection after each response. So a pool would hold only the unused connections of cancelled requests, and
+				// such a connection would keep an old worker from exiting.
 				DisableKeepAlives:  true,
 				DisableCompression: true,
 			},
@@ -87,7 +88,7 @@ func randomName() string {
 // Pusher is the name under which this client pushes.
 func (c *Client) Pusher() string { return c.pusher }
 
-// Close ends the dials that no request waits for. The client stays usable.
+// Close aborts the connection attempts of cancelled requests. The client stays usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 type answer struct {
@@ -95,15 +96,16 @@ type answer struct {
 	body   []byte
 }
 
-// retiredPause is the time between two tries while old workers answer, which they do for about 0.1 s after a reload.
+// exitingRetryDelay is the delay before retrying a request that an exiting worker has rejected.
+// Old workers still accept connections for about 0.1 s after a reload.
 const retiredPause = 10 * time.Millisecond
 
-// call makes one request and reads the whole answer within the client's timeout. If an exiting worker refuses it, nothing was done, and it is
-// repeated.
+// call sends a request and reads the whole response within the client's timeout. If an exiting worker rejects the request, call
+// retries it. That is safe, because the worker has not acted on it.
 func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	var refused answer // what is known when the time is up
+	var refused answer // returned if the timeout expires
 	for {
 		a, err := c.retryWhileFull(ctx, req)
 		switch {
@@ -123,7 +125,7 @@ func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	}
 }
 
-// retired reports that an exiting worker refused the request.
+// isFromExitingWorker reports whether a worker rejected the request because it is shutting down.
 func (a answer) retired() bool {
 	if a.status != http.StatusServiceUnavailable {
 		return false
@@ -146,7 +148,7 @@ func (c *Client) once(ctx context.Context, req request) (answer, error) {
 	if err != nil {
 		return answer{}, fmt.Errorf("%s %s: %w", req.method, req.path, unreachable(err))
 	}
-	defer func() { _ = res.Body.Close() }() // read to its end or given up: nothing to learn from it
+	defer func() { _ = res.Body.Close() }()
 	limit := req.limit
 	if limit == 0 {
 		limit = maxAnswerBytes
@@ -165,7 +167,7 @@ type request struct {
 	method, path string
 	header       http.Header
 	body         []byte
-	limit        int64 // of the answer, in bytes; 0 means maxAnswerBytes
+	limit        int64 // maximum response size in bytes; 0 means maxResponseBytes
 }
 
 // unreachable strips the URL that net/http repeats, and marks the error as ErrUnreachable.
@@ -177,6 +179,7 @@ func unreachable(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
+// decodeResponse unmarshals a 200 response into v, and turns any other status into an error. operation names the request in errors.
 func decode(a answer, what string, v any) error {
 	if a.status != http.StatusOK {
 		return fmt.Errorf("%s: %w", what, refusal(a))

@@ -11,17 +11,18 @@ import (
 	"headgate/gateway/model"
 )
 
-// ClusterShare is one cluster's part in an upstream.
+// ClusterShare is one cluster's share of the traffic, for an upstream that has endpoints in several Kubernetes clusters.
 type ClusterShare struct {
 	Name    string `json:"name"`
 	Weight  int    `json:"weight"`
 	Standby bool   `json:"standby,omitempty"`
-	// Percent is the part of the new traffic that the cluster gets now. It differs from Weight while a cluster has no healthy endpoint.
+	// Percent is the cluster's current share of new requests. It deviates from the weights while some cluster has no healthy endpoint.
 	Percent   float64 `json:"percent"`
 	Endpoints int     `json:"endpoints"`
 }
 
-// ClusterSharesOf returns the shares of an upstream by the model, which knows no ejections. It returns nil with one cluster.
+// ClusterSharesOf computes the shares from the daemon's routing model, so it ignores that the proxy may have ejected failing endpoints.
+// It returns nil if there is only one cluster.
 func ClusterSharesOf(u *model.Upstream) []ClusterShare {
 	if u.Clusters == nil {
 		return nil
@@ -36,12 +37,12 @@ func ClusterSharesOf(u *model.Upstream) []ClusterShare {
 	return shares
 }
 
-// ClusterActivity says how the proxy has used a cluster. The workers report once a second.
+// ClusterActivity describes the proxy's recent traffic to a cluster. nginx's workers update the data once a second.
 type ClusterActivity struct {
-	// LastRequest is how many seconds ago a request went to the cluster, and LastSession the same for requests of sticky sessions.
-	// They are nil if there was none for a day.
+	// LastRequest is the number of seconds since the last request to the cluster. LastSession counts only requests of sticky sessions.
+	// Each is nil if there was no such request for a day.
 	LastRequest, LastSession *float64
-	// Idle are the keepalive connections without a request, to any backend. They are missing until a second after the first question.
+	// Idle is the set of idle keepalive connections to the backends of all clusters. It is empty until a second after the first call.
 	Idle map[Connection]bool
 }
 
@@ -51,7 +52,7 @@ type Connection struct {
 	Remote    netip.AddrPort
 }
 
-// ClusterActivity asks how the proxy has used a cluster (GET /v1/cluster).
+// ClusterActivity fetches the proxy's recent activity for the named cluster (GET /v1/cluster).
 func (c *Client) ClusterActivity(ctx context.Context, name string) (ClusterActivity, error) {
 	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/cluster?name=" + url.QueryEscape(name), limit: maxPeersBytes})
 	if err != nil {
@@ -65,6 +66,7 @@ func (c *Client) ClusterActivity(ctx context.Context, name string) (ClusterActiv
 		return ClusterActivity{}, err
 	}
 	activity := ClusterActivity{LastRequest: response.LastRequest, LastSession: response.LastSession, Idle: map[Connection]bool{}}
+	// Each entry is "local port/remote IP in hex/remote port", for example "40000/0a000001/80".
 	for text := range strings.FieldsSeq(response.IdleSockets) {
 		var localPort, remotePort uint16
 		var bytes []byte

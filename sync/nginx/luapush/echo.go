@@ -20,22 +20,23 @@ const (
 	echoAccepted = "HTTP/1.1 101 Echo\r\n\r\n"
 )
 
-// Echo is a connection to one worker, which answers each question for as long as nothing has changed that keeps it from serving. It closes the
-// connection otherwise, and after a second without a question. One goroutine may ask while another one awaits.
+// Echo is a long-lived health check connection to one nginx worker. The client sends one byte as a ping, and the worker sends it back.
+// The worker closes the connection when it can no longer serve traffic, or after a second without a ping.
+// Ping and AwaitReply may be called from two different goroutines.
 type Echo struct {
 	conn     net.Conn
 	raw      rawio.Conn
-	accepted bool
+	accepted bool // the worker has sent its 101 response
 	answer   [1]byte
 }
 
-// Echo connects and sends the first question. It waits for no worker. The caller closes the result.
+// Echo connects and sends the HTTP request, which counts as the first ping. It does not wait for the reply. The caller closes the result.
 func (c *Client) Echo(ctx context.Context) (*Echo, error) {
 	conn, err := socket.Dial(ctx, c.socket)
 	if err != nil {
 		return nil, unreachable(err)
 	}
-	raw, err := rawio.New(conn.(*net.UnixConn)) //nolint:forcetypeassert // of network unix
+	raw, err := rawio.New(conn.(*net.UnixConn)) //nolint:forcetypeassert // Dial opens a Unix socket
 	if err == nil {
 		err = raw.Send([]byte(echoRequest))
 	}
@@ -45,10 +46,10 @@ func (c *Client) Echo(ctx context.Context) (*Echo, error) {
 	return &Echo{conn: conn, raw: raw}, nil
 }
 
-// Ask sends the next question, after the previous one was answered. It never blocks.
+// Ping sends the next ping. Call it only after the previous reply has arrived. It never blocks.
 func (e *Echo) Ask() error { return e.raw.Send([]byte{'?'}) }
 
-// Await waits for the next answer. After an error, the connection is of no more use.
+// AwaitReply waits for the reply to the last ping. After an error, the connection is unusable.
 func (e *Echo) Await() error {
 	if e.accepted {
 		_, err := e.raw.Read(e.answer[:])
@@ -68,5 +69,5 @@ func (e *Echo) Await() error {
 	return nil
 }
 
-// Close ends the connection, and with it Await.
+// Close closes the connection, which makes a blocked AwaitReply return.
 func (e *Echo) Close() { _ = e.conn.Close() }

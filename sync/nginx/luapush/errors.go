@@ -8,37 +8,38 @@ import (
 	"strings"
 )
 
-// The ways in which the proxy refuses a push. Each comes wrapped in a *Refused.
+// These errors say why a call to the proxy (nginx) failed. The first five are wrapped in a *ResponseError, and mean that the proxy
+// rejected a push. A push is a numbered update (a revision) of the routing state in nginx's shared memory.
 var (
-	// ErrStale: the dict holds this revision or a newer one.
+	// ErrStale means that the proxy already has this revision or a newer one.
 	ErrStale = errors.New("the proxy already holds this revision or a newer one")
-	// ErrBase: the dict is not at the revision that the delta was computed against.
+	// ErrBaseMismatch means that the push is a delta against a revision that is not the proxy's current revision.
 	ErrBase = errors.New("the proxy holds another state than the push was computed against")
-	// ErrBusy: another pusher holds the push lock; Refused.Pusher names it.
+	// ErrBusy means that another process holds the push lock. ResponseError.Pusher names that process.
 	ErrBusy = errors.New("another pusher is at work")
-	// ErrSchema: the proxy's Lua code understands another schema of pushed state.
+	// ErrSchema means that the proxy's Lua code expects a different version of the state format.
 	ErrSchema = errors.New("the proxy's Lua code has another schema")
-	// ErrMemory: the shared dict is full. When it came before the first pointer was written (the
-	// usual case) the old state is untouched.
+	// ErrMemory means that the shared memory is full. The old state is usually intact, because a push stores all new objects before it
+	// activates the first of them.
 	ErrMemory = errors.New("the proxy's state memory is full")
-	// ErrUnreachable: no proxy answers on the control socket, or it stopped answering midway.
+	// ErrUnreachable means that nothing responds on the control socket, or that the response was cut off.
 	ErrUnreachable = errors.New("the proxy's control socket does not answer")
-	// ErrFull: a worker accepted the connection and closed it unread, which it does when all its connections are in use.
+	// ErrFull means that a worker closed the connection without reading it, because all its connections are in use.
 	// The proxy is alive and has kept its state.
 	ErrFull = errors.New("the proxy is running, but has no free connection: reduce the load or raise proxy.workerConnections")
 )
 
-// Refused is an answer other than success.
+// ResponseError is an error response from the proxy's control socket.
 type Refused struct {
-	// Kind is one of the sentinel errors above, or nil for an answer that none of them describes.
+	// Kind is one of the sentinel errors above, or nil if none of them applies.
 	Kind error
 	// Status is the HTTP status.
 	Status int
-	// Revision is the one that the proxy holds; 0 when the answer does not say.
+	// Revision is the proxy's current revision, or 0 if the response does not include it.
 	Revision uint64
-	// Pusher names who pushed last, or who holds the lock; "" when the answer does not say.
+	// Pusher identifies the process that pushed last or holds the lock. It is empty if the response does not include it.
 	Pusher string
-	// Detail is the proxy's own text.
+	// Detail is the proxy's error message.
 	Detail string
 }
 
@@ -62,11 +63,10 @@ func (r *Refused) Error() string {
 	return b.String()
 }
 
-// Unwrap gives Kind.
+// Unwrap returns Kind, for errors.Is.
 func (r *Refused) Unwrap() error { return r.Kind }
 
-// refusal reads an answer that is not a success. A body that is not ours (nginx's own error page)
-// still gives a usable error.
+// parseErrorResponse converts an error response. If the body is not JSON, such as nginx's own error page, Detail is its first line.
 func refusal(a answer) *Refused {
 	var body struct {
 		Error    string `json:"error"`

@@ -19,8 +19,9 @@ import (
 	"headgate/internal/socket"
 )
 
-// Explainer asks the proxy what happens to a request. Its requests run through nginx's own parser and
-// the router that serves clients, on sockets where the peer is an echo. It is safe for concurrent use.
+// Explainer finds out how the proxy would handle a request, for `headgate explain`. It sends the request to a special Unix socket,
+// where it passes through nginx's real parser and router. A built-in echo server takes the place of the backend.
+// An Explainer is safe for concurrent use.
 type Explainer struct {
 	// HTTP and HTTPS are the paths of the two unix sockets; required.
 	HTTP, HTTPS string
@@ -28,38 +29,38 @@ type Explainer struct {
 	Timeout time.Duration
 }
 
-// Probe is a request to be explained. Method, Target and Header are sent as they are, however odd.
+// Probe is a request to be explained. Method, Target and Header are sent verbatim, even if they are malformed.
 type Probe struct {
-	// TLS sends it over TLS; ServerName is the SNI, "" sends none.
+	// TLS selects HTTPS. ServerName is the SNI; if it is empty, no SNI is sent.
 	TLS        bool
 	ServerName string
-	// Client is who asks, Listener where the request comes in; both of one address family.
+	// Client and Listener are the simulated source and destination addresses. Both must be of the same IP family.
 	Client, Listener netip.AddrPort
 	Method, Target   string
-	// Header are lines ("Name: value") in order, Host included.
+	// Header has the header lines ("Name: value") in order, including Host.
 	Header []string
 }
 
-// ErrProbe reports that a Probe cannot be written as one request.
+// ErrInvalidProbe means that a Probe contains a line break or an empty header, which would split it into two requests.
 var ErrProbe = errors.New("the request cannot be sent")
 
-// Sighting is the result of a Probe.
+// ProbeResult describes how the proxy handled a Probe.
 type Sighting struct {
-	// Status is that of the proxy's own answer. It means nothing when Sent is set: a peer would answer.
+	// Status is the status of a response that the proxy generated itself. Ignore it if Sent is set, because a backend would respond.
 	Status int
-	// Reason is the failure reason of that answer, if Lua code has sent an error.
+	// Reason is the failure reason, if the Lua code sent an error response.
 	Reason failure.Reason
-	// Location is where the answer redirects to, if it does.
+	// Location is the target of a redirect, if any.
 	Location string
-	// Router is what the router looked up and found; nil when nginx refused the request before that.
+	// Router has the router's decisions. It is nil if nginx rejected the request before routing.
 	Router *RouterView
-	// Sent is what a peer would get; nil when the proxy answers by itself.
+	// Sent is the request that a backend would receive. It is nil if the proxy responds itself.
 	Sent *Sent
-	// Certificate is the one that the handshake showed; nil without TLS.
+	// Certificate is the server certificate of the TLS handshake, or nil without TLS.
 	Certificate *x509.Certificate
 }
 
-// Sent is the head of the request to a peer.
+// BackendRequest has the request line and the Host header that a backend would receive.
 type Sent struct {
 	Method, URI, Host string
 }
@@ -67,67 +68,70 @@ type Sent struct {
 // RouterView is how the router handled one request.
 type RouterView struct {
 	Revision uint64 `json:"revision"`
-	// Name is the host that nginx read out of the request.
+	// Name is the hostname that nginx parsed from the request.
 	Name string `json:"name"`
-	// Host is the host entry that serves Name ("" is the one for any host); nil when there is none.
+	// Host is the virtual host that matches Name, or nil if there is none. "" is the catch-all host.
 	Host *string `json:"host"`
-	// Listener is the model.ListenerID of a Gateway's listener, to which Host is then scoped. Refusal says why no listener takes
-	// the request, and Closed that a client would get no answer.
+	// Listener is the model.ListenerID of the Gateway listener that accepted the request, if any. Host belongs to that listener.
 	Listener string `json:"listener"`
-	Refusal  string `json:"refusal"`
-	Closed   bool   `json:"closed"`
-	// Broken reports that there is an entry, and the worker could not decode it.
+	// Refusal is the reason why no listener accepts the request.
+	Refusal string `json:"refusal"`
+	// Closed is true if the proxy would close the connection without a response.
+	Closed bool `json:"closed"`
+	// Broken is true if the virtual host exists, but the worker could not decode its data.
 	Broken bool `json:"broken"`
 	// Path is the path that was matched: decoded and normalised.
 	Path string `json:"path"`
-	// Error is why a regular expression of the host could not be run on Path.
+	// Error is set if one of the host's regular expressions failed to run on Path.
 	Error string `json:"error"`
-	// Client is the address that a list of clients was asked about; "" where the route has none.
+	// Client is the client IP that was checked against the route's IP allow-list. It is empty if the route has no such list.
 	Client   string        `json:"client"`
 	Route    *RouteView    `json:"route"`
 	Upstream *UpstreamView `json:"upstream"`
-	// Notes say what the steps of the route did. If one of them answered, the last note says why.
+	// Notes describe what the route's filters did. If a filter sent the response, the last note says why.
 	Notes []string `json:"notes"`
-	// Ambiguity says how a backend could read the request as one with other checks, if it was refused for that.
+	// Ambiguity is set if the request was rejected because a backend could interpret it as a request with different access control.
+	// It describes that other interpretation.
 	Ambiguity string `json:"ambiguity"`
 }
 
-// RouteView is a route as the router has it.
+// RouteView describes the matched route.
 type RouteView struct {
-	// Type and Path are the rule: "exact", "prefix" or "regex". Type is "rest" for model.Host.Rest.
+	// Type says how Path is matched: "exact", "prefix" or "regex". It is "rest" for the host's fallback, which applies if no route matches.
 	Type string `json:"Type"`
 	Path string `json:"Path"`
-	// When are its other conditions, as model.Conditions prints them.
+	// When lists the other match conditions, such as headers, formatted by model.Conditions.
 	When string `json:"When"`
-	// Source is kind, namespace, name, service and port.
+	// Source has the kind, namespace and name of the Kubernetes object that defines the route, and then its Service and port.
 	Source [5]string `json:"Source"`
-	// Unavailable: the objects behind the route are broken.
+	// Unavailable is true if the route's Kubernetes objects are invalid.
 	Unavailable bool `json:"Unavailable"`
-	// Protected: Source is an object that protects the request, and the route of another one lacks its check.
+	// Protected is true if the request is rejected because Source restricts access to it, but another object's route would serve it
+	// without that check.
 	Protected bool `json:"Protected"`
-	// MaxBody is the cap of the body in bytes that the router checks; 0 leaves it to the profile.
+	// MaxBody is the body size limit in bytes that the router enforces. If it is 0, the limit of the nginx location applies.
 	MaxBody int64 `json:"MaxBody"`
-	// Policy is "connect,send,read,tries" in milliseconds; "" for the defaults.
+	// Policy has the timeouts in milliseconds and the number of tries, as "connect,send,read,tries". It is empty for the defaults.
 	Policy string `json:"Policy"`
-	// Profile names the location; "" is the default one.
+	// Profile names the nginx location that proxies the request. It is empty for the default location.
 	Profile string `json:"Profile"`
-	// Redirects and Rewrites describe filters.
+	// Redirects and Rewrites report whether the route has a redirect filter or a rewrite filter.
 	Redirects bool `json:"Redirects"`
 	Rewrites  bool `json:"Rewrites"`
 	// Backends are the upstreams that share the requests.
 	Backends []string `json:"Backends"`
 }
 
-// UpstreamView is an upstream as the worker that answered has it.
+// UpstreamView describes the chosen upstream, as the responding worker sees it.
 type UpstreamView struct {
 	ID        string `json:"id"`
 	Known     bool   `json:"known"`
-	Count     int    `json:"count"` // of peers
+	Count     int    `json:"count"` // number of endpoints
 	Algorithm string `json:"algorithm"`
 }
 
-// Explain sends p and returns what happened to it. The error is ErrUnreachable when no proxy with such
-// sockets runs, ErrProbe when p holds what would make it two requests.
+// Explain sends p and returns how the proxy handled it. It returns ErrUnreachable if no proxy listens on the socket, and
+// ErrInvalidProbe if p cannot be sent as one request.
 func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
 	head, err := p.head()
 	if err != nil {
@@ -147,7 +151,8 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
 	if err != nil {
 		return Sighting{}, fmt.Errorf("explain: %w: %w", ErrUnreachable, err)
 	}
-	defer func() { _ = conn.Close() }() // what it had to say was read
+	defer func() { _ = conn.Close() }()
+	// A deadline in the past interrupts blocked reads and writes.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	s, err := p.exchange(ctx, conn, head)
@@ -157,8 +162,8 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
 	return s, nil
 }
 
-// head writes the request. Whoever sends it is named as the last hop: where proxies are trusted, the sockets look there for the
-// client (nginxconf, explainedClient).
+// requestHead formats the request line and the headers. It appends the client IP as the last X-Forwarded-For hop, because the explain
+// sockets take the client IP from that header if trusted proxies are configured.
 func (p Probe) head() (string, error) {
 	var b strings.Builder
 	for i, line := range append([]string{p.Method + " " + p.Target + " HTTP/1.1"}, p.Header...) {
@@ -183,7 +188,7 @@ func (p Probe) exchange(ctx context.Context, conn net.Conn, head string) (Sighti
 		return s, err
 	}
 	if p.TLS {
-		// The certificate is looked at, not trusted: it is the answer.
+		// Do not verify the certificate. The goal is only to report which certificate the proxy presents.
 		secure := tls.Client(conn, &tls.Config{ServerName: p.ServerName, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see above
 		if err := secure.HandshakeContext(ctx); err != nil {
 			return s, fmt.Errorf("TLS handshake: %w", err)
@@ -198,13 +203,12 @@ func (p Probe) exchange(ctx context.Context, conn net.Conn, head string) (Sighti
 	if err != nil {
 		return s, fmt.Errorf("read the answer: %w", err)
 	}
-	defer func() { _ = res.Body.Close() }() // its head says everything
+	defer func() { _ = res.Body.Close() }() // only the headers are needed
 	s.Status, s.Location = res.StatusCode, res.Header.Get("Location")
 	return s, s.read(res.Header)
 }
 
-// finalResponse skips interim ones, such as 100 to a client that expects it (RFC 9110 section 15.2); 101 ends the
-// exchange as far as HTTP goes.
+// readFinalResponse skips interim responses, such as 100 Continue (RFC 9110 section 15.2). 101 Switching Protocols counts as final.
 func finalResponse(from *bufio.Reader, method string) (*http.Response, error) {
 	for {
 		res, err := http.ReadResponse(from, &http.Request{Method: method})
@@ -214,7 +218,7 @@ func finalResponse(from *bufio.Reader, method string) (*http.Response, error) {
 	}
 }
 
-// proxyHeader is version 1 of the PROXY protocol.
+// proxyHeader returns a PROXY protocol v1 header, which tells nginx the simulated addresses.
 func (p Probe) proxyHeader() string {
 	client := p.Client
 	listener := p.Listener
@@ -233,6 +237,7 @@ func inFamily(a netip.Addr, family string) string {
 	return a.String()
 }
 
+// parseHeaders fills in the result from the diagnostic headers that the explain sockets add to the response.
 func (s *Sighting) read(h http.Header) error {
 	s.Reason = failure.Reason(h.Get("X-Headgate-Reason"))
 	if text := h.Get("X-Headgate-Explain"); text != "" {
@@ -257,7 +262,7 @@ func (s *Sighting) read(h http.Header) error {
 	return nil
 }
 
-// Peer is one address of an upstream.
+// Peer is one endpoint of an upstream.
 type Peer struct {
 	Address  string `json:"address"` // IP and port
 	Weight   int    `json:"weight"`
@@ -265,7 +270,7 @@ type Peer struct {
 	Cluster  string `json:"cluster,omitempty"`
 }
 
-// ParsePeers reads the answer of Client.Peers.
+// ParsePeers decodes the result of Client.Peers.
 func ParsePeers(raw json.RawMessage) ([]Peer, error) {
 	var answer struct{ Peers json.RawMessage }
 	if err := json.Unmarshal(raw, &answer); err != nil {

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// dropsOfAFullProxy is how many connections in a row must be dropped before the proxy counts as full. A proxy that is just
-	// being killed also drops one, but then it refuses the next.
+	// dropsUntilFull is how many connections in a row nginx must close unread before it counts as "full", which means that it has no free
+	// connection. A single drop proves nothing: an nginx that is being killed also drops one connection, but refuses the next.
 	dropsOfAFullProxy = 3
-	// fullPause is the time between further tries. Each may reach another worker, or find that a client has left.
+	// fullRetryDelay is the delay between later attempts. A retry may reach another worker, or get a connection that a client has freed.
 	fullPause = 20 * time.Millisecond
 )
 
@@ -65,10 +65,10 @@ func dialWatched(ctx context.Context, path string) (net.Conn, error) {
 type watchedConn struct {
 	net.Conn
 	dropped  *atomic.Bool
-	answered atomic.Bool
+	answered atomic.Bool // at least one byte of the response has arrived
 
 	writing sync.Mutex
-	wrote   bool
+	wrote   bool // at least one byte of the request was written; guarded by writeMu
 }
 
 func (c *watchedConn) Write(p []byte) (int, error) {
@@ -86,14 +86,14 @@ func (c *watchedConn) Read(p []byte) (int, error) {
 		c.answered.Store(true)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		c.writing.Lock() // a write that is under way fails too, and must be taken into account
+		c.writing.Lock() // wait for a concurrent Write, so that its result is recorded first
 		defer c.writing.Unlock()
 		c.noteError(err)
 	}
 	return n, err
 }
 
-// noteError needs the lock c.writing.
+// recordIfDropped sets c.dropped if err shows that the request was never read. The caller must hold c.writeMu.
 func (c *watchedConn) noteError(err error) {
 	unread := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF) && !c.wrote
 	if unread && !c.answered.Load() {

@@ -9,15 +9,17 @@ import (
 	"strings"
 )
 
+// groupPath is the proxy's endpoint for the data that a group of edge hosts shares, such as rate limit counts, quotas and TLS session
+// ticket keys. The daemon carries these "records" between the hosts. lua/headgate/group/records.lua defines their format.
 const groupPath = "/v1/group"
 
-// TakeRecords removes the records that the workers have queued for the other hosts, and returns them in the format of records.lua, with the
-// number of batches that the proxy has dropped since the last call.
+// TakeRecords removes and returns the records that the workers have queued for the other hosts.
+// It also returns the number of batches that the proxy has dropped since the last call.
 func (c *Client) TakeRecords(ctx context.Context) ([]byte, uint64, error) {
 	return c.take(ctx, groupPath)
 }
 
-// PutRecords brings the records of another host. hosts is how many are counting at present.
+// PutRecords delivers another host's records to the proxy. hosts is the number of hosts that currently share their counts.
 func (c *Client) PutRecords(ctx context.Context, records []byte, hosts int) error {
 	a, err := c.call(ctx, request{method: http.MethodPut, path: fmt.Sprint(groupPath, "?hosts=", hosts), body: records})
 	if err != nil {
@@ -26,8 +28,8 @@ func (c *Client) PutRecords(ctx context.Context, records []byte, hosts int) erro
 	return decode(a, "PUT "+groupPath, new(struct{}))
 }
 
-// ListRecords returns a page of the ticket keys and quotas that the proxy knows, without those of some origins, and the proxy's own origin.
-// The first cursor and the last next are "".
+// ListRecords returns one page of the proxy's ticket keys and quotas. Pass an empty cursor for the first page; next is empty on the last.
+// An origin is the random ID under which a host counts quotas. The page omits the origins in skip. The result origin is this proxy's ID.
 func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error) {
 	query := url.Values{"cursor": {cursor}, "skip": {strings.Join(skip, ",")}}
 	a, err := c.call(ctx, request{method: http.MethodGet, path: groupPath + "?" + query.Encode()})
@@ -37,6 +39,7 @@ func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) 
 	if a.status != http.StatusOK {
 		return nil, "", "", fmt.Errorf("GET %s: %w", groupPath, refusal(a))
 	}
+	// The first line is "ORIGIN NEXT".
 	head, records, _ := bytes.Cut(a.body, []byte("\n"))
 	origin, next, _ = strings.Cut(string(head), " ")
 	return records, origin, next, nil

@@ -7,7 +7,7 @@ import (
 	"net/http"
 )
 
-// TakeTraffic removes the counts that the workers have queued, and returns them in the format of traffic.lua.
+// TakeTraffic removes and returns the request counts that nginx's workers have queued for the daemon, in the format of traffic.lua.
 func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
 	items, _, err := c.take(ctx, "/v1/traffic")
 	return items, err
@@ -19,15 +19,16 @@ func (c *Client) TakeFailures(ctx context.Context) ([]byte, error) {
 	return items, err
 }
 
-// TakeTraces removes the records of traced requests, and returns them as tracing.lua wrote them, with the number of those that the proxy has
-// dropped since the last call.
+// TakeTraces removes and returns the records of traced requests, in the format of tracing.lua.
+// It also returns the number of records that the proxy has dropped since the last call.
 func (c *Client) TakeTraces(ctx context.Context) ([]byte, uint64, error) {
 	return c.take(ctx, "/v1/traces")
 }
 
-// take empties a queue of outbox.lua. Once it has items, it returns them instead of an error: they cannot be taken again.
+// drainQueue fetches batches from one of the proxy's queues (outbox.lua) until the queue is empty.
+// If a later batch fails, it returns the earlier items without an error, because the proxy has already deleted them.
 func (c *Client) take(ctx context.Context, path string) (items []byte, dropped uint64, err error) {
-	const maxCalls = 32 // a full queue
+	const maxCalls = 32 // enough to drain a full queue
 	for i := range maxCalls {
 		part, err := c.takeOnce(ctx, path)
 		if err != nil && i == 0 {
@@ -42,6 +43,7 @@ func (c *Client) take(ctx context.Context, path string) (items []byte, dropped u
 	return items, dropped, nil
 }
 
+// queueBatch is one response of a queue. Its first line has the numbers of remaining and of dropped items, and the items follow.
 type taken struct {
 	items         []byte
 	left, dropped uint64

@@ -10,42 +10,42 @@ import (
 	"headgate/gateway/failure"
 )
 
-// UpstreamPeers is how the proxy sees one upstream (GET /v1/peers?upstream=ID).
+// UpstreamPeers is the proxy's load balancing state for one upstream and its endpoints, or "peers" (GET /v1/peers?upstream=ID).
 type UpstreamPeers struct {
 	Upstream  string `json:"upstream"`
 	Revision  uint64 `json:"revision"`
 	Pool      string `json:"pool"`
 	Algorithm string `json:"algorithm"`
-	// Panic reports that so many peers are out that all are used.
+	// Panic is true if so many endpoints are down or ejected that the balancer ignores their health and uses all of them.
 	Panic  bool       `json:"panic"`
-	Queued int        `json:"queued"` // requests that wait for a peer
+	Queued int        `json:"queued"` // requests that are waiting for a free endpoint
 	Peers  []PeerView `json:"peers"`
-	// Clusters is missing unless several clusters may serve the upstream.
+	// Clusters is set only if several clusters may serve the upstream.
 	Clusters []ClusterShare `json:"clusters,omitempty"`
 }
 
-// PeerView is how the proxy sees one peer.
+// PeerView is the proxy's state for one endpoint.
 type PeerView struct {
 	Address  string `json:"address"` // IP and port
 	Weight   int    `json:"weight"`
 	Draining bool   `json:"draining"`
 	Cluster  string `json:"cluster,omitempty"`
-	// Down is the verdict of the active health check.
+	// Down is true if the endpoint fails its active health check.
 	Down bool `json:"down"`
-	// EjectedMs is how long the peer stays ejected; 0: it is not.
+	// EjectedMs is the remaining time for which the endpoint is ejected after failed requests, or 0 if it is not ejected.
 	EjectedMs int64 `json:"ejectedMs"`
-	Ejections int   `json:"ejections"` // so far
-	Failures  int   `json:"failures"`  // in a row
+	Ejections int   `json:"ejections"` // number of ejections so far
+	Failures  int   `json:"failures"`  // number of consecutive failures
 	InFlight  int   `json:"inFlight"`
-	// Share is 1, or less during slow start.
+	// Share is the fraction of its normal traffic that the endpoint gets: 1, or less during slow start.
 	Share float64 `json:"share"`
-	// EWMAMs is the decayed response time; 0 when the algorithm knows none.
+	// EWMAMs is the exponentially weighted moving average of the response time, or 0 if the balancing algorithm does not track it.
 	EWMAMs float64 `json:"ewmaMs"`
 	// LastError is the newest failure of the last five minutes. The daemon adds it.
 	LastError *failure.EndpointError `json:"lastError,omitempty"`
 }
 
-// UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON. A share that is not given is the whole.
+// UnmarshalJSON accepts {} for the list of peers, because Lua's JSON encoder writes an empty list that way.
 func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 	type plain UpstreamPeers
 	v := struct {
@@ -60,7 +60,7 @@ func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON sets Share to 1 if the field is missing.
 func (p *PeerView) UnmarshalJSON(b []byte) error {
 	type plain PeerView
 	v := plain{Share: 1}
@@ -69,13 +69,13 @@ func (p *PeerView) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// Overview are the upstreams that some worker has used, or that have something to report (GET /v1/peers).
+// Overview lists the upstreams that were used recently or have an ejected endpoint (GET /v1/peers).
 type Overview struct {
 	Revision  uint64            `json:"revision"`
 	Upstreams []UpstreamSummary `json:"upstreams"`
 }
 
-// UpstreamSummary is a line of an Overview.
+// UpstreamSummary has the endpoint and request counts of one upstream.
 type UpstreamSummary struct {
 	Upstream string `json:"upstream"`
 	Peers    int    `json:"peers"`
@@ -87,7 +87,7 @@ type UpstreamSummary struct {
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 }
 
-// UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON.
+// UnmarshalJSON accepts {} for an empty list of upstreams.
 func (o *Overview) UnmarshalJSON(b []byte) error {
 	type plain Overview
 	v := struct {
@@ -105,13 +105,13 @@ func (o *Overview) UnmarshalJSON(b []byte) error {
 // maxPeersBytes is enough for an upstream of 100,000 peers.
 const maxPeersBytes = 64 << 20
 
-// View asks how the proxy sees an upstream. An upstream that it does not know gives a *Refused of status 404.
+// View fetches the state of one upstream. For an unknown upstream, it returns a *ResponseError with status 404.
 func (c *Client) View(ctx context.Context, upstream string) (UpstreamPeers, error) {
 	var v UpstreamPeers
 	return v, c.askPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
 }
 
-// Overview asks for the upstreams that the proxy has something to report about.
+// Overview fetches the summaries of the active upstreams.
 func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	var o Overview
 	return o, c.askPeers(ctx, "/v1/peers", &o)

@@ -7,7 +7,8 @@ import (
 	"net/http"
 )
 
-// LoadPlugin has a worker load a plugin on trial. It returns the error of Lua, or "".
+// LoadPlugin validates a Lua plugin by letting an nginx worker load it as a test.
+// It returns Lua's error message, or "" if the plugin loads. The error result is only for a failed call to the proxy.
 func (c *Client) LoadPlugin(ctx context.Context, name, source string, hooks []string) (string, error) {
 	body, err := json.Marshal(map[string]any{"name": name, "source": source, "hooks": hooks})
 	if err != nil {

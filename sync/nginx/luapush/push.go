@@ -10,29 +10,31 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// A worker applies a part without a pause, and its garbage collector works in proportion to the bytes.
+// A push is sent in small parts, one HTTP request each. An nginx worker serves no clients while it applies a part, and its garbage
+// collection takes longer the larger the part is.
 const (
-	// PartBytes is the largest part of a push, unless one record alone is larger. Even then it stays below the
-	// control socket's client_body_buffer_size, so that keys never spill to a temporary file.
-	PartBytes = 32 << 10
-	// partRecords is the most records in a part.
+	// PartBytes is the maximum size of a part, unless a single record is larger. Even such a part stays below the control socket's
+	// client_body_buffer_size, so that nginx never writes private keys to a temporary file.
+	PartBytes   = 32 << 10
 	partRecords = 128
 )
 
-// Push is one change of the proxy's state. Records stand in the contract's order (B, P, R, D, X) and
-// hold exactly one R with Revision.
+// Push is one update of the routing state in nginx's shared memory. That state consists of bodies (JSON objects, stored under their
+// hash) and pointers (names that refer to a hash).
+//
+// Records must be in this order: add bodies (B), set pointers (P), commit (R), delete pointers (D), delete bodies (X).
+// There must be exactly one commit record, and it must contain Revision.
 type Push struct {
 	// Base is the revision that the records were computed against.
 	Base uint64
-	// AnyBase takes the place of Base: the records were computed against GET /v1/keys.
+	// AnyBase makes the proxy skip the check of Base. Set it if the records were computed against the listing of GET /v1/keys.
 	AnyBase  bool
 	Revision uint64
 	Records  []luastate.Record
 }
 
-// Push sends p in parts and returns the revision that the proxy committed. A refusal is a *Refused
-// wrapping one of the sentinel errors. After any error the state of the proxy is unknown: read it
-// again before the next push.
+// Push sends p in parts and returns the revision that the proxy committed. If the proxy rejects a part, the error is a *ResponseError
+// that wraps a sentinel error such as ErrStale. After any error, the proxy's state is unknown, so read it again before the next push.
 func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 	parts := split(p.Records)
 	base := strconv.FormatUint(p.Base, 10)
@@ -73,7 +75,7 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 	return committed, nil
 }
 
-// split cuts records into parts.
+// splitIntoParts groups the records into parts within the size limits. Each part has at least one record.
 func split(records []luastate.Record) [][]luastate.Record {
 	var parts [][]luastate.Record
 	for len(records) > 0 {

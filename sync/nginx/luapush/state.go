@@ -10,17 +10,18 @@ import (
 	"strings"
 )
 
-// State is what the proxy says of itself (GET /v1/state).
+// State is the proxy's status report (GET /v1/state). The proxy is nginx with Lua. The daemon pushes routes, endpoints and
+// certificates into an nginx shared memory zone, the "shared dict". Each push has a number, the revision.
 type State struct {
-	// Boot changes whenever the shared dict was made again: proxy start, or a reload that resized it.
+	// Boot is an ID that changes whenever the shared dict is recreated: when nginx starts, or when a reload resizes the dict.
 	Boot string `json:"boot"`
-	// Schema is the schema number of pushed state that the Lua code understands.
+	// Schema is the version of the push format that the Lua code understands.
 	Schema int `json:"schema"`
-	// LuaBuild names the Lua files that are loaded.
+	// LuaBuild identifies the version of the loaded Lua code.
 	LuaBuild string `json:"luaBuild"`
-	// Generation is nginxconf.Config.Generation of the configuration that was loaded last.
+	// Generation identifies the most recently loaded nginx.conf (nginxconf.Config.Generation).
 	Generation string `json:"generation"`
-	// Listeners is how many listeners that configuration has; nil of a proxy that does not say.
+	// Listeners is the number of listeners in that nginx.conf, or nil if the proxy does not report it.
 	Listeners *int `json:"listeners,omitempty"`
 	// Revision is the committed revision; 0 while nothing was pushed.
 	Revision uint64 `json:"revision"`
@@ -30,13 +31,13 @@ type State struct {
 	NginxVersion string `json:"nginxVersion"`
 	// MasterPID is the process ID of the nginx master.
 	MasterPID int `json:"masterPid"`
-	// Workers are those that reported, shutting down ones included.
+	// Workers lists the workers that have reported their state, including workers that are shutting down.
 	Workers []Worker `json:"workers"`
 	Dict    Dict     `json:"dict"`
 	Loaded  Loaded   `json:"loaded"`
-	// Pusher names who committed last; "" when nobody did.
+	// Pusher identifies the process that committed the last push, or is empty.
 	Pusher string `json:"pusher"`
-	// StoredChecks is true if the Lua code resolves references to large checks. That of release 0.3 does not.
+	// StoredChecks is true if large access checks may be pushed separately and referenced by routes. Release 0.3 does not support that.
 	StoredChecks bool `json:"storedChecks"`
 	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
 	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`
@@ -47,13 +48,13 @@ type State struct {
 type Worker struct {
 	PID        int    `json:"pid"`
 	Generation string `json:"generation"`
-	// Revision is the one that the worker last used.
+	// Revision is the revision that the worker used last.
 	Revision uint64 `json:"revision"`
 	// SeenMs is the age of the report in milliseconds.
 	SeenMs int64 `json:"seenMs"`
-	// Errors are objects that the worker could not decode, by pointer.
+	// Errors names the pushed objects that the worker could not decode.
 	Errors []string `json:"errors"`
-	// Leaving reports that the worker takes no new connections: a later load of the configuration is in force.
+	// Leaving is true if the worker accepts no new connections, because a reload has replaced it.
 	Leaving bool `json:"leaving"`
 	// FailingTasks has the last error of each plugin task that fails. Only the worker that runs the tasks reports any.
 	FailingTasks map[string]string `json:"failingTasks,omitempty"`
@@ -65,15 +66,15 @@ type Dict struct {
 	Free     int64 `json:"free"`
 }
 
-// Loaded says what the proxy loaded when it made its dict.
+// Loaded describes the initial contents of the shared dict.
 type Loaded struct {
-	// From is "log" (the state log) or "empty".
+	// From is "log" if the proxy restored the state from the state log on disk, and otherwise "empty".
 	From     string `json:"from"`
 	Revision uint64 `json:"revision"`
 	Error    string `json:"error"`
 }
 
-// lenientList reads a list that cjson writes as {} when it is empty.
+// decodeLuaList decodes a JSON list, and accepts {} as an empty list. Lua's cjson cannot tell an empty list from an empty object.
 func lenientList[T any](raw json.RawMessage) ([]T, error) {
 	t := bytes.TrimSpace(raw)
 	if len(t) == 0 || string(t) == "null" || string(t) == "{}" {
@@ -84,8 +85,7 @@ func lenientList[T any](raw json.RawMessage) ([]T, error) {
 	return list, err
 }
 
-// UnmarshalJSON implements json.Unmarshaler. Lua's JSON encoder cannot distinguish an empty list from an
-// empty object: both stand for no workers.
+// UnmarshalJSON accepts {} for an empty list of workers.
 func (s *State) UnmarshalJSON(b []byte) error {
 	type plain State
 	v := struct {
@@ -100,7 +100,7 @@ func (s *State) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON.
+// UnmarshalJSON accepts {} for an empty list of errors.
 func (w *Worker) UnmarshalJSON(b []byte) error {
 	type plain Worker
 	v := struct {
@@ -115,7 +115,7 @@ func (w *Worker) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// State asks the proxy for its state. The error is ErrUnreachable when nobody answers.
+// State fetches the proxy's state. It returns ErrUnreachable if the proxy does not respond.
 func (c *Client) State(ctx context.Context) (State, error) {
 	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/state"})
 	if err != nil {
@@ -125,16 +125,16 @@ func (c *Client) State(ctx context.Context) (State, error) {
 	return s, decode(a, "GET /v1/state", &s)
 }
 
-// Keys is all that the dict holds, by name.
+// Keys lists the contents of the shared dict. Each pushed object is stored as a "body" under its hash.
+// A "pointer" is the object's name, and refers to that hash.
 type Keys struct {
 	// Pointers maps each pointer to the hash of its body.
 	Pointers map[string]string
-	// Bodies are the hashes of all bodies, those that no pointer names included.
+	// Bodies has the hashes of all bodies, including unreferenced bodies.
 	Bodies []string
 }
 
-// Keys lists the dict (GET /v1/keys). It is costly for the proxy (the dict is locked for the time of
-// a listing) and meant for the moment when the daemon does not know what the proxy holds.
+// Keys lists the shared dict (GET /v1/keys). The dict is locked meanwhile, so call it only if the proxy's contents are unknown.
 func (c *Client) Keys(ctx context.Context) (Keys, error) {
 	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/keys", limit: maxKeysBytes})
 	if err != nil {
@@ -152,6 +152,7 @@ func (c *Client) Keys(ctx context.Context) (Keys, error) {
 
 const bodyPrefix = "body/"
 
+// parseKeys parses lines of the forms "<pointer> <hash>" and "body/<hash>".
 func parseKeys(text string) (Keys, error) {
 	k := Keys{Pointers: make(map[string]string)}
 	n := 0
@@ -165,7 +166,7 @@ func parseKeys(text string) (Keys, error) {
 			k.Bodies = append(k.Bodies, hash)
 			continue
 		}
-		// A pointer may hold any byte but a space or a line end: host names and IDs do not.
+		// Splitting at a space is safe, because pointers consist of hostnames and IDs, which contain no spaces or line breaks.
 		pointer, hash, ok := strings.Cut(line, " ")
 		if !ok || hash == "" || strings.Contains(hash, " ") {
 			return Keys{}, fmt.Errorf("line %d is neither a pointer with its hash nor a body", n)
@@ -205,6 +206,7 @@ func (c *Client) CheckRegexes(ctx context.Context, patterns []string) (map[strin
 	return verdicts, nil
 }
 
+// compileErrorText converts the proxy's result for one pattern. JSON null means that the pattern compiles.
 func verdict(text *string) string {
 	switch {
 	case text == nil:
@@ -215,13 +217,13 @@ func verdict(text *string) string {
 	return *text
 }
 
-// regexParts keeps a request below the control socket's client_body_buffer_size.
+// splitPatterns splits the patterns into batches that stay below the control socket's client_body_buffer_size.
 func regexParts(patterns []string) [][]string {
 	const most = 128 << 10
 	var parts [][]string
 	start, size := 0, 0
 	for i, p := range patterns {
-		n := 2*len(p) + 3 // escapes at most double the usual pattern
+		n := 2*len(p) + 3 // escaping usually doubles the length at most; add two quotes and a comma
 		if i > start && size+n > most {
 			parts = append(parts, patterns[start:i])
 			start = i
@@ -235,8 +237,8 @@ func regexParts(patterns []string) [][]string {
 	return parts
 }
 
-// Peers asks how the answering worker sees an upstream's peers (GET /v1/peers). The answer is handed
-// through for people to read; an upstream that the proxy does not know gives a *Refused of status 404.
+// Peers returns one worker's view of an upstream's endpoints as raw JSON, for display (GET /v1/peers).
+// For an unknown upstream, it returns a *ResponseError with status 404.
 func (c *Client) Peers(ctx context.Context, upstream string) (json.RawMessage, error) {
 	path := "/v1/peers?upstream=" + url.QueryEscape(upstream)
 	a, err := c.call(ctx, request{method: http.MethodGet, path: path})
