@@ -64,6 +64,7 @@ func (in *Input) addDocument(d gitops.Document) {
 }
 
 // AddReleases adds the objects that the chart would create for each release. It skips releases whose controller is already in the input.
+// Do not call it if a cluster is read, because the cluster has the real objects.
 func (in *Input) AddReleases(releases []framework.Release) {
 	written := slices.Clone(in.controllers)
 	for _, r := range releases {
