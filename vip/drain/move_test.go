@@ -128,7 +128,7 @@ func TestARingEnds(t *testing.T) {
 			t.Errorf("%d of 5 flows live", got)
 		}
 		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > drain.MaxHops+10 {
-			t.Errorf("sent on %d times, want %d", got, drain.MaxHops)
+			t.Errorf("forwarded %d times, want %d", got, drain.MaxHops)
 		}
 	})
 }
