@@ -20,19 +20,20 @@ var (
 	ownAddress = netip.MustParseAddr("2001:db8::11")
 )
 
-// detection is the time within which a fault must be found.
+// detectionTime is the time within which the probes must find a fault.
 const detection = 20 * time.Second
 
-// conditions describe a cluster and its network. The zero value works.
+// conditions describes the simulated cluster in which gateway hosts probe whether direct server return (DSR) works through each node.
+// With the zero value, everything works.
 type conditions struct {
 	withoutRules  netip.Addr // a node on which kube-proxy does not serve the address
 	filteredHost  string     // the switch drops this host's packets unless they have its own source address
 	policy        bool       // a NetworkPolicy keeps the edge hosts from the pods
 	noRemoteRoute bool       // the nodes drop packets from other networks
-	synCookies    bool
+	synCookies    bool       // pods use SYN cookies, so a probe cannot confirm that a packet has arrived
 }
 
-// wires plays the network for the probes. The interface of a host has its name.
+// fakeNetwork implements Prober according to its conditions. It recognizes the probing host by the interface, which has the host's name.
 type wires struct {
 	mu sync.Mutex
 	conditions
@@ -55,7 +56,7 @@ func (w *wires) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.allProbes++
-	if path.To.Addr() == path.Node {
+	if path.To.Addr() == path.Node { // the node's own health port always responds
 		return true, nil
 	}
 	w.serviceProbes++
@@ -78,6 +79,7 @@ func (w *wires) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
 	return !w.policy
 }
 
+// probedDSR returns DSR settings for the nodes, with a health port and one pod on each node for the control probes.
 func toNodes(nodes ...netip.Addr) *forward.Direct {
 	d := &forward.Direct{On: true, HealthPort: 31000, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, node := range nodes {
@@ -87,14 +89,14 @@ func toNodes(nodes ...netip.Addr) *forward.Direct {
 	return d
 }
 
-// addControls makes the controls of a service its peers.
+// addControls adds the pods of the control probes to the service's backends, because only backends are probed.
 func addControls(s *forward.Service) {
 	for _, n := range s.Direct.Nodes {
 		s.Peers = append(s.Peers, forward.Peer{Address: s.Direct.Controls[n.Address.Addr()], Weight: 1})
 	}
 }
 
-// startPair starts the hosts a and b, with the nodes left and ready.
+// startPair starts the hosts "a" and "b", both with DSR to nodeA and nodeB.
 func startPair(t *testing.T) (*wires, []*host) {
 	g := &group{t: t, hosts: map[string]*host{}, wires: &wires{}}
 	hosts := []*host{g.start("a", toNodes(left, ready)), g.start("b", toNodes(left, ready))}
@@ -102,7 +104,8 @@ func startPair(t *testing.T) (*wires, []*host) {
 	return g.wires, hosts
 }
 
-// expectNodes wants the kernels of all hosts to use exactly these nodes, and their verdicts to give the reason.
+// expectNodes checks that all hosts use exactly the wanted nodes, and report a fault that contains reason ("" for no fault). If no
+// nodes are wanted, the hosts must have fallen back to NAT.
 func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr) {
 	t.Helper()
 	for _, h := range hosts {
@@ -181,6 +184,8 @@ func TestInconclusiveProbesChangeNothing(t *testing.T) {
 	}
 }
 
+// If a Service's source ranges exclude the host, kube-proxy would drop the host's probes, so none may be sent to the service port. The
+// node's health port must still reveal a source address filter.
 func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, hosts := startPair(t)
@@ -205,6 +210,7 @@ func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 	})
 }
 
+// With 500 nodes, the probes must stay within their rate limits, and still find the one faulty node.
 func TestProbesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []netip.Addr
@@ -231,7 +237,7 @@ func TestProbesAreBounded(t *testing.T) {
 func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	var c check
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	// countUntil returns how long it took for the check to get into that state.
+	// repeatUntil records the same outcome once a second until the check's state is failing, or not failing. It returns the elapsed time.
 	countUntil := func(o outcome, failing bool) time.Duration {
 		began := now
 		for c.failing != failing {
@@ -259,6 +265,8 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	}
 }
 
+// DSR is turned off while host a has an open connection. Both hosts must report the port as in use until that connection closes, or
+// until maxDrain has passed. A Flow is {hash, node, time until expiry}.
 func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 	for name, closes := range map[string]bool{"the connection closes": true, "the connection never closes": false} {
 		t.Run(name, func(t *testing.T) {

@@ -16,27 +16,32 @@ import (
 	"headgate/gateway/forward"
 )
 
+// This file has the protocol by which gateway hosts coordinate direct server return (DSR). They share pins, each of which ties a flow
+// to its Kubernetes node, and offers, which list the ports that a host can serve with DSR. Each host publishes a checksum of this
+// state, the marker, in its gossip metadata. When a marker changes, the other hosts fetch the changes page by page.
 const (
-	// markerPrefix begins this package's marker in the metadata of a host. The rest changes whenever the host has something new to say.
+	// markerPrefix precedes the checksum in the metadata.
 	markerPrefix = "direct="
-	// An answer must fit a query of the gossip. These are upper bounds of its JSON.
+	// A response must fit into one gossip query, so a page is limited to pageBytes. listBytes and pinBytes are upper bounds for the JSON
+	// size of an empty pinList and of one pin.
 	pageBytes, listBytes, pinBytes = 28 << 10, 256, 18
 	maxObstacles, obstacleBytes    = 32, 400
-	// These lists add at most 6 KiB to an offer.
+	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
 	maxFaults, maxDraining = 40, 128
-	// forgetAfter is how long a host that cannot do direct return keeps the group from it after it has left.
+	// forgetAfter is how long a departed host is remembered. If that host could not do DSR, it blocks DSR for the group until then.
 	forgetAfter = 10 * time.Minute
 )
 
-// question asks for the pins behind a number. Numbers hold for one Boot of the host that is asked.
+// syncRequest asks a host for its pins with a sequence number above After. Boot is the random ID of that host's process, because the
+// numbers are valid only until it restarts.
 type question struct {
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
-	// All includes what that host has learnt from others, which may have died since.
+	// All also requests the pins that the host has learned from other hosts, which may have failed since.
 	All bool `json:"all,omitempty"`
 }
 
-// answer has either pins or, as the last of a series, the offer.
+// syncResponse is one page of pins, up to the sequence number Last. The final page has the offer instead of pins.
 type answer struct {
 	Boot  string    `json:"boot"`
 	Last  uint64    `json:"last"`
@@ -44,6 +49,7 @@ type answer struct {
 	Offer *offer    `json:"offer,omitempty"`
 }
 
+// pinList holds the pins of one port that lead to one node. Seconds[i] is the remaining lifetime of the pin for the flow Hashes[i].
 type pinList struct {
 	Port    forward.Key `json:"port"`
 	Node    netip.Addr  `json:"node"`
@@ -51,31 +57,33 @@ type pinList struct {
 	Seconds []uint32    `json:"seconds"`
 }
 
-// offer lists the ports that a host can serve by direct return, and says for a few others why it cannot. Both go by fingerprint.
+// offer lists the ports that a host can serve with DSR (Able). For a limited number of other ports, it gives the reason why the host
+// cannot (Obstacles). Ports are identified by their fingerprints.
 type offer struct {
 	Able      []byte            `json:"able,omitempty"` // 4 bytes each
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults are what the host's probes have found. They are no obstacles, because a host of 0.3 would set the ipMode to Proxy for an
-	// obstacle, and that would end the probes.
+	// Faults lists the nodes that fail the host's probes. They are not sent as obstacles, because a host of release 0.3 would then set
+	// the Service's ipMode to Proxy, which would stop the probes.
 	Faults []fault `json:"faults,omitempty"`
-	// Draining are the ports whose direct return has ended, and of which the host still has open connections.
+	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`
 }
 
 func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(port.String())) }
 
-// member is another host.
+// member holds the last known offer of another host, and the state of the exchange with it.
 type member struct {
-	// marker is the one in its metadata, and heard the one for which it has answered. Without a marker, it offers nothing.
+	// marker is the current marker in the host's metadata, and syncedMarker is the marker at the last complete exchange. A host without a
+	// marker offers no ports.
 	marker, heard string
 	asking        bool
-	failure       string // of the last question
+	failure       string
 	next          question
 	able          map[uint32]bool
 	obstacles     map[uint32]string
 	faults        []fault
 	draining      []uint32
-	gone          time.Time // zero while it is a member
+	gone          time.Time // zero while the host is in the group
 }
 
 // Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
@@ -108,7 +116,7 @@ func (k *Keeper) offer() offer {
 	return o
 }
 
-// Answer is the other end of Config.Ask.
+// HandleRequest responds to a syncRequest that another host has sent through Config.Call.
 func (k *Keeper) Answer(text []byte) ([]byte, error) {
 	var q question
 	if err := json.Unmarshal(text, &q); err != nil {
@@ -117,7 +125,7 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 	k.Rest()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if q.Boot != k.boot {
+	if q.Boot != k.boot { // the caller's sequence number is from another process, so start over
 		q = question{All: true}
 	}
 	type place struct {
@@ -133,7 +141,9 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 			break
 		}
 		p := k.book.ports[e.port][e.hash]
-		if a.Last = e.sequence; p.sequence != e.sequence || !p.own && !q.All || !p.until.After(now) {
+		a.Last = e.sequence
+		// Skip pins that were replaced, were not requested, or have expired.
+		if p.sequence != e.sequence || !p.own && !q.All || !p.until.After(now) {
 			continue
 		}
 		at, listed := lists[place{e.port, p.node}]
@@ -144,7 +154,9 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 			lists[place{e.port, p.node}] = at
 		}
 		l := &a.Pins[at]
-		l.Hashes, l.Seconds, size = append(l.Hashes, e.hash), append(l.Seconds, uint32(p.until.Sub(now)/time.Second)), size+pinBytes
+		l.Hashes = append(l.Hashes, e.hash)
+		l.Seconds = append(l.Seconds, uint32(p.until.Sub(now)/time.Second))
+		size += pinBytes
 	}
 	if len(a.Pins) == 0 {
 		a.Offer = new(k.offer())
@@ -152,7 +164,8 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 	return json.Marshal(a)
 }
 
-// followMembers returns the hosts that have to be asked. It needs the lock.
+// updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
+// must hold the lock.
 func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due []string) {
 	for name, m := range k.members {
 		if _, present := metadata[name]; !present && m.gone.IsZero() {
@@ -171,7 +184,9 @@ func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due [
 			k.members[name] = m
 		}
 		k.changed = k.changed || !m.gone.IsZero() || (marker == "") != (m.marker == "")
-		if m.marker, m.gone = marker, (time.Time{}); marker == "" {
+		m.marker = marker
+		m.gone = time.Time{}
+		if marker == "" {
 			m.heard = ""
 			m.able = nil
 			m.obstacles = nil
@@ -194,7 +209,8 @@ func markerIn(metadata string) string {
 	return ""
 }
 
-// Informed reports that the kernel has the pins of all members. Until then, this host may send an open connection to the wrong node.
+// PinsSynced reports whether the pins of all other hosts have been fetched and installed in the kernel. Until then, this host may send
+// an open connection to the wrong node.
 func (k *Keeper) Informed() bool {
 	metadata := k.Members()
 	k.mu.Lock()
@@ -212,7 +228,7 @@ func (k *Keeper) Informed() bool {
 	return true
 }
 
-// ask gets all that is new from a member.
+// syncWith fetches the new pins and the current offer of another host.
 func (k *Keeper) ask(ctx context.Context, name string) {
 	k.mu.Lock()
 	m := k.members[name]
@@ -229,7 +245,10 @@ func (k *Keeper) ask(ctx context.Context, name string) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if m.asking, m.next, m.failure = false, q, ""; err != nil {
+	m.asking = false
+	m.next = q
+	m.failure = ""
+	if err != nil {
 		m.failure = err.Error() // the next tick tries again
 		return
 	}
@@ -272,14 +291,15 @@ func (k *Keeper) merge(lists []pinList) {
 	}
 }
 
-// doubt is why a member keeps a port from direct return.
+// blocker describes why another host prevents DSR for a port.
 type doubt struct {
 	text string
-	// said is set if the member has named an obstacle, and known if it has at least not offered the port.
+	// explicit is set if the host has reported an obstacle. confirmed is set if the host is known not to offer the port, as opposed to
+	// not having responded.
 	said, known bool
 }
 
-// doubtOf returns the weightiest doubt, or the zero value if all members offer the port.
+// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port.
 func (k *Keeper) doubtOf(port forward.Key) (d doubt) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(k.members)) {

@@ -1,6 +1,9 @@
-// Package dsr decides which ports a host serves with direct server return. When the set of nodes changes, it keeps the hosts in
-// agreement about which node each existing connection belongs to. vip/nat writes the kernel's rules. The VIP process runs this
-// package; docs/design/0043-direct-return.md explains the design.
+// Package dsr decides which service ports use direct server return (DSR). With DSR, the gateway host passes a client's packets
+// unchanged to a Kubernetes node, which responds to the client directly.
+//
+// All hosts choose the node by hashing the flow. When the set of nodes changes, existing flows get "pins" that keep them on their
+// nodes, and the hosts share these pins. The package runs in the VIP process, and vip/nat writes the kernel's rules. See
+// docs/design/0043-direct-return.md.
 package dsr
 
 import (
@@ -23,82 +26,87 @@ import (
 )
 
 const (
-	// MaxPorts is how many ports can have direct return. An ICMP error passes one rule for each.
+	// MaxPorts limits the ports with DSR, because every ICMP error has to pass one rule for each port.
 	MaxPorts = 2048
-	// gracePeriod is how long a host may lack a port before that counts: it may be restarting, or not have read the Service yet.
+	// gracePeriod is how long another host may fail to offer a port before that is reported. The host may be restarting, or may not have
+	// read the Service yet.
 	gracePeriod = 10 * time.Second
-	// Ports with pins are scanned every scanInterval, or less often where that would take more than one part in scanShare of the time.
+	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
+	// duration, to limit the CPU load.
 	scanInterval, scanShare = 10 * time.Second, 20
-	// scansAfterChange is two, because a listing can miss entries while packets add others.
+	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
+	// while the kernel adds others.
 	scansAfterChange = 2
 	probeInterval    = 30 * time.Second
-	// inheritedLease is the time of a pin that a new process finds in the kernel.
+	// inheritedPinLifetime is the lifetime of the pins that a new process finds in the kernel.
 	inheritedLease = 3 * time.Hour
 )
 
-// Config is what a Keeper needs. The Keeper holds no lock while it calls these functions.
+// Config holds the dependencies of a Manager. The Manager holds no lock while it calls these functions.
 type Config struct {
 	// Host is the name of this edge host.
 	Host string
-	// Members returns the metadata of the other hosts by name, and Ask sends a question to the Answer of one of them.
+	// Members returns the gossip metadata of the other hosts, by name.
 	Members func() map[string]string
-	Ask     func(ctx context.Context, host string, question []byte) ([]byte, error)
+	// Call sends a request to another host's HandleRequest, and returns the response.
+	Ask func(ctx context.Context, host string, question []byte) ([]byte, error)
 	// Flows reads the flow table of a port.
 	Flows func(forward.Key) ([]Flow, error)
-	// Probe asks by ARP who has an address.
+	// Probe sends an ARP probe for an address, and returns the hardware address of the machine that responds.
 	Probe func(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error)
-	// Paths probes the nodes.
+	// Paths tests whether DSR works through each node.
 	Paths Prober
-	// Changed says that Adapt may give another result, and Reworded that Word does.
-	Changed  func(context.Context)
+	// Changed is called when Adapt may return a different result, so that the caller updates the kernel.
+	Changed func(context.Context)
+	// MetadataChanged is called when the result of Metadata has changed.
 	Reworded func()
-	// Rest is called between small pieces of work that may be many.
+	// Yield is called regularly during bulk work, so that more urgent goroutines can run.
 	Rest func()
 	Log  *slog.Logger
 }
 
-// Place is how a port lies on this host.
+// Place describes how a service port is attached to this host's networks.
 type Place struct {
-	// Interface is that of its address.
+	// Interface is the interface that has the port's address.
 	Interface string
-	// Obstacle says why this host cannot hand packets to its nodes.
+	// Obstacle is the reason why this host cannot send packets directly to the port's nodes, or "".
 	Obstacle string
-	// Networks are those of the host. The Keeper does not change them.
+	// Networks lists the host's directly connected networks. The Manager does not modify the list.
 	Networks []reach.Network
 }
 
-// port is one that is asked to have direct return, or still has connections from that.
+// port is the state of a service port for which DSR is requested, or which still has DSR connections.
 type port struct {
 	Place
-	wish    *forward.Direct  // nil: it is no longer asked for
-	service *forward.Service // as the daemon has sent it
-	on      bool
+	wish    *forward.Direct  // nil if DSR is no longer requested
+	service *forward.Service // the unmodified input of Adapt
+	on      bool             // DSR is turned on
 	choice  nodeChoice
 	drain   drainState
-	// adapted is what Adapt has returned, and installed what the kernel has. Each is nil if it has no rules for direct return.
+	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
 	adapted, installed         *forward.Service
 	adaptedPins, installedPins *Pins
-	scans                      int // that are due, even without pins
+	scans                      int // scans that must run even if the port has no pins
 	urgent                     bool
-	doubted                    time.Time // since when a member does not offer it
+	doubted                    time.Time // since when another host has not offered the port
 }
 
-// Keeper holds the state of direct return on one host. Its methods are safe for concurrent use.
+// Manager holds the DSR state of one host. Its methods are safe for concurrent use.
 type Keeper struct {
 	Config
-	boot string
-	wake chan struct{} // capacity 1: one token is enough
+	boot string        // a random ID by which other hosts detect a restart
+	wake chan struct{} // capacity 1; wakes up Run
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	ports   map[forward.Key]*port
 	book    book
 	members map[string]*member
 	probes  map[target]probe
 	checks  checks
-	changed bool
+	changed bool // Config.Changed has to be called
 }
 
-// New starts nothing.
+// New returns a Manager. Its background work starts with Run.
 func New(c Config) *Keeper {
 	return &Keeper{
 		Config: c, boot: rand.Text(), wake: make(chan struct{}, 1),
@@ -107,10 +115,10 @@ func New(c Config) *Keeper {
 	}
 }
 
-// Wake has the members looked at. It does not block.
+// Wake makes Run check the other hosts now. It does not block.
 func (k *Keeper) Wake() { wakeup.Send(k.wake) }
 
-// Inherit takes over the ports that an earlier process has left in the kernel. It comes before the first Adapt.
+// Inherit takes over the ports and pins that an earlier process has left in the kernel. Call it before the first Adapt.
 func (k *Keeper) Inherit(ports map[forward.Key]*Pins) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,8 +131,8 @@ func (k *Keeper) Inherit(ports map[forward.Key]*Pins) {
 	}
 }
 
-// Adapt replaces the services in the map by what the kernel should have, and returns their pins. A service then has Direct only if it needs
-// rules for that, and Direct has nodes only if new connections go there.
+// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
+// Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
 func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -141,17 +149,22 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 		p := k.ports[key]
 		p.service = services[key]
 		s := *p.service
-		if p.wish, p.Place = s.Direct, (Place{}); p.wish != nil {
-			if p.Place = place(&s); i >= MaxPorts {
+		p.wish = s.Direct
+		p.Place = Place{}
+		if p.wish != nil {
+			p.Place = place(&s)
+			if i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
+		// Another host that does not offer the port keeps DSR from being turned on, but does not turn it off here.
 		on := p.wish != nil && p.wish.On && !s.Local && k.ownVerdict(p).Obstacle == "" && (p.on || !k.doubtOf(key).known)
 		if p.on && !on {
 			p.scans = scansAfterChange
 			p.drain = drainState{ended: time.Now()}
 		}
-		if s.Masquerade && p.drain.ended.IsZero() { // it has ended before this process started, and other hosts may have connections
+		// DSR was turned off before this process started, and other hosts may still have DSR connections.
+		if s.Masquerade && p.drain.ended.IsZero() {
 			p.drain.ended = time.Now()
 		}
 		var nodes []forward.Peer
@@ -161,11 +174,14 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 			p.choice = nodeChoice{}
 		}
 		s.Masquerade = s.Masquerade || p.choice.fallback
-		switch p.on, p.adapted, s.Direct = on, &s, nil; {
+		p.on = on
+		p.adapted = &s
+		s.Direct = nil
+		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
 		case key.Transport == model.TCP && (on || p.scans > 0 || len(k.book.ports[key]) > 0):
-			s.Direct = &forward.Direct{}
+			s.Direct = &forward.Direct{} // keep the rules for existing connections only
 		case p.wish == nil && !s.Masquerade:
 			delete(k.ports, key)
 		default:
@@ -179,7 +195,7 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 	return pins
 }
 
-// Installed notes that the kernel has the result of the last Adapt.
+// MarkInstalled records that the result of the last Adapt is now in the kernel.
 func (k *Keeper) Installed() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -194,7 +210,7 @@ func (k *Keeper) Installed() {
 	k.Wake()
 }
 
-// Run scans, probes and asks the other hosts until ctx ends.
+// Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -239,7 +255,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// urgent lists the ports whose nodes have just changed.
+// takeUrgentScans returns the services that must be scanned now because their nodes have just changed, and clears their flag.
 func (k *Keeper) urgent() (list []*forward.Service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -252,7 +268,7 @@ func (k *Keeper) urgent() (list []*forward.Service) {
 	return list
 }
 
-// ageing removes old pins, and lists the ports whose pins may need renewal.
+// preparePeriodicScan removes expired pins, and returns the services whose pins may need to be renewed.
 func (k *Keeper) ageing() (list []*forward.Service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -260,12 +276,14 @@ func (k *Keeper) ageing() (list []*forward.Service) {
 		if p.installed != nil && (p.scans > 0 || len(k.book.ports[key]) > 0) {
 			list = append(list, p.installed)
 		}
-		k.changed = k.changed || p.choice.fallback // a node that has passed its probes since the last Adapt ends the fallback
+		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
+		k.changed = k.changed || p.choice.fallback
 	}
 	k.changed = k.book.expire(time.Now()) || k.changed
 	return list
 }
 
+// scanFlows reads the kernel's flow table of each service, and creates or renews the pins that its flows need.
 func (k *Keeper) scan(services []*forward.Service) {
 	const batch = 4096
 	for _, s := range services {
@@ -294,7 +312,7 @@ func (k *Keeper) scan(services []*forward.Service) {
 	}
 }
 
-// Pinned counts the pins of all ports.
+// PinCount returns the number of pins over all ports.
 func (k *Keeper) Pinned() (n int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -21,26 +21,26 @@ var (
 	left, ready = netip.MustParseAddr("2001:db8::50"), netip.MustParseAddr("2001:db8::51")
 )
 
-// group plays the gossip and the kernels.
+// group simulates gateway hosts that serve one port with direct server return (DSR). It replaces their gossip and their kernels.
 type group struct {
 	t     *testing.T
 	mu    sync.Mutex
 	hosts map[string]*host
-	wires *wires        // nil: the hosts have no network in which to probe
-	slow  time.Duration // the hosts that start next wait so long for each answer
+	wires *wires        // nil if the hosts should not probe the nodes
+	slow  time.Duration // applies to the requests of hosts that are started afterwards
 }
 
 type host struct {
 	*Keeper
 	mu     sync.Mutex
-	wish   *forward.Direct
+	wish   *forward.Direct // the DSR settings of the service; nil turns DSR off
 	place  Place
 	edit   func(*forward.Service) // nil, or changes the service before each Adapt
-	flows  []Flow
+	flows  []Flow                 // the kernel's flow table: {hash, node, time until expiry}
 	kernel kernel
 }
 
-// kernel is what a host has installed.
+// kernel holds the rules that a host has installed for the port.
 type kernel struct {
 	direct     *forward.Direct
 	pins       *Pins
@@ -53,6 +53,7 @@ func (h *host) installed() kernel {
 	return h.kernel
 }
 
+// apply calls change, and then recomputes and installs the host's rules, as the VIP process does.
 func (h *host) apply(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,9 +92,9 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 			return metadata
 		},
 		Ask: func(_ context.Context, name string, question []byte) ([]byte, error) {
-			time.Sleep(slow) // the clock of the bubble
+			time.Sleep(slow) // synctest's fake clock
 			answer, err := g.others("")[name].Answer(question)
-			if len(answer) > 32<<10 {
+			if len(answer) > 32<<10 { // the size limit of a gossip query
 				g.t.Errorf("an answer has %d bytes", len(answer))
 			}
 			return answer, err
@@ -113,8 +114,9 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 	return h
 }
 
+// advanceTime advances synctest's fake clock, and waits until all goroutines are idle.
 func pass(d time.Duration) {
-	time.Sleep(d) // the clock of the bubble
+	time.Sleep(d)
 	synctest.Wait()
 }
 
@@ -122,6 +124,8 @@ func to(node netip.Addr) *forward.Direct {
 	return &forward.Direct{On: true, Nodes: []forward.Peer{{Address: netip.AddrPortFrom(node, 0), Weight: 1}}}
 }
 
+// A pin keeps an existing flow on its node after the service has moved to other nodes. Host a has 5,000 flows on nodeA when the
+// service moves to nodeB. Host b must get a pin for each of them, and the pins must be renewed until the flows end.
 func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 5000
@@ -129,7 +133,7 @@ func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
 		a, b := g.start("a", to(left)), g.start("b", to(ready))
 		pass(2 * time.Second)
 		a.apply(func() {
-			a.wish, a.flows = to(ready), []Flow{{0, ready, time.Minute}}
+			a.wish, a.flows = to(ready), []Flow{{0, ready, time.Minute}} // this flow is already on the new node, and needs no pin
 			for i := range uint32(many) {
 				a.flows = append(a.flows, Flow{ClientBit - 1 - i, left, time.Minute})
 			}
@@ -159,15 +163,16 @@ func TestANewHostIsInformedOnceItsKernelHasThePins(t *testing.T) {
 		b := g.start("b", to(ready))
 		for waited := time.Duration(0); !b.Informed(); waited += time.Millisecond {
 			if pass(time.Millisecond); waited > gracePeriod {
-				t.Fatal("it is never informed")
+				t.Fatal("the new host never reports its pins as synced")
 			}
 		}
 		if pins := b.installed().pins; pins == nil || pins.Nodes[1] != left {
-			t.Errorf("it is informed with the pins %v", pins)
+			t.Errorf("the pins are reported as synced, but the kernel has %v", pins)
 		}
 	})
 }
 
+// DSR stays off while one host does not offer it, for example because it runs an older release. That is reported after a grace period.
 func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}

@@ -9,10 +9,10 @@ import (
 	"headgate/gateway/forward"
 )
 
-// This file chooses the nodes that get new connections. All hosts leave out a node that fails the probes of any host, because they must
-// hash a flow to the same node.
+// This file chooses the Kubernetes nodes that get new connections with direct server return. If a node fails the probes of any gateway
+// host, all hosts exclude it, because they must all hash a flow to the same node.
 
-// fault names a path that does not work.
+// fault identifies a node that fails a probe.
 type fault struct {
 	Node netip.Addr `json:"node"`
 	// Address is the service address on which the node does not answer. It is zero if packets with a client's source address do not
@@ -24,7 +24,7 @@ func (f fault) compare(o fault) int {
 	return cmp.Or(f.Address.Compare(o.Address), f.Node.Compare(o.Node))
 }
 
-// explain says what the probes of a host have seen, and what to do.
+// explain returns a message for the operator, with the symptom that the given host has seen and its remedy.
 func (f fault) explain(host string) string {
 	if !f.Address.IsValid() {
 		return fmt.Sprintf("packets from edge host %s reach the node %s only with the host's own source address, not with a client IP: "+
@@ -34,15 +34,15 @@ func (f fault) explain(host string) string {
 		"that node, and that the network lets the node send from %[3]s", f.Node, host, f.Address)
 }
 
-// findings are the results of the probes.
+// probeResults combines the results of all hosts' probes.
 type findings struct {
 	// failing has the faults of all hosts, each with the name of a host that has found it.
 	failing map[fault]string
-	// working has the paths whose last probe from this host has passed.
+	// working has an entry for each node and address whose last probe from this host has passed.
 	working map[fault]bool
 }
 
-// findings needs the lock.
+// collectProbeResults gathers the results of this host and of the other live hosts. The caller must hold the lock.
 func (k *Keeper) findings() findings {
 	found := findings{failing: map[fault]string{}, working: map[fault]bool{}}
 	add := func(host string, faults []fault) {
@@ -76,20 +76,21 @@ func (found findings) of(node, address netip.Addr) (fault, bool) {
 	return fault{}, false
 }
 
-// nodeChoice says which nodes of a port are left out. The zero value leaves out none.
+// nodeChoice records which nodes are excluded for a service port. The zero value excludes none.
 type nodeChoice struct {
 	leftOut []netip.Addr
-	cause   fault // of one of them
+	cause   fault // the fault of the first excluded node
 	reason  string
-	// fallback is set while no node is left, so that new connections use NAT. allFailed is the last time at which each had a fault.
+	// fallback is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
+	// had a fault.
 	fallback  bool
 	allFailed time.Time
 }
 
 // choose updates the choice, and returns the nodes that get new connections.
 //
-// A node is normally used until it fails. During a fallback, it must pass a probe first. Otherwise each pod that moves to another node
-// would send the clients back into a network that drops their packets.
+// Normally a node is used until it fails a probe. During a fallback, a node must first pass a probe. Otherwise, each time a pod moved
+// to an untested node, clients would again be sent into a network that drops their packets.
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, found findings, now time.Time) (chosen []forward.Peer) {
 	cautious := c.fallback && now.Sub(c.allFailed) < maxHold
 	var next nodeChoice
@@ -111,12 +112,12 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, found find
 		}
 	}
 	switch {
-	case len(chosen) > 0 && unproven: // the fallback ends, and the nodes without a result are used again as well
+	case len(chosen) > 0 && unproven: // a node has passed, so end the fallback and use the untested nodes too
 		*c = nodeChoice{}
 		return c.choose(address, nodes, found, now)
 	case len(chosen) > 0:
 		*c = next
-	case unproven || len(nodes) == 0 && cautious: // the fallback goes on, for the old reason
+	case unproven || len(nodes) == 0 && cautious: // keep the fallback and its reason
 	case len(nodes) == 0:
 		*c = nodeChoice{}
 	default:

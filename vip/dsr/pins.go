@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	// ClientBit marks the hash of a client with session affinity. The other 31 bits are the upper ones of the kernel's hash.
+	// ClientBit is set in the hash of a session affinity entry, which stands for a client instead of a flow. The remaining bits of a hash
+	// are the upper 31 bits of the kernel's hash.
 	ClientBit = 1 << 31
 	// MaxFlows is how many flows the kernel records for one port, and how many of them can be pinned.
 	MaxFlows = 1 << 18
-	// pinMargin lets a pin outlast its flow until the next scan, because the flow may be a handshake whose time-out is about to grow.
+	// pinMargin makes a pin outlast its flow until the next scan. The flow may be in its handshake, after which its timeout becomes longer.
 	pinMargin = 30 * time.Second
 )
 
-// Flow is an entry of the kernel's flow table for one port: a connection, a UDP flow or a client.
+// Flow is an entry of the kernel's flow table for a port with direct server return. It maps the hash of a TCP connection, a UDP flow
+// or a client to the Kubernetes node that serves it.
 type Flow struct {
 	Hash uint32
 	Node netip.Addr
@@ -32,7 +34,8 @@ const BriefTimeout = 30 * time.Second
 // Established reports whether an entry of a TCP port is an open connection.
 func (f Flow) Established() bool { return f.Hash&ClientBit == 0 && f.Left > BriefTimeout }
 
-// Pins lead the flows of one port to another node than the slots would. They are never changed once they are made.
+// Pins override the choice of node for some flows of one port. Normally a flow's hash selects a slot in a table of nodes. When that
+// table changes, pins keep the existing flows on their old nodes, on every gateway host. A Pins value is immutable.
 type Pins struct {
 	Nodes map[uint32]netip.Addr // by the hash of the flow
 }
@@ -41,7 +44,7 @@ type pin struct {
 	node     netip.Addr
 	until    time.Time
 	sequence uint64
-	own      bool // this host has found it
+	own      bool // created by this host, not received from another
 }
 
 type logEntry struct {
@@ -50,14 +53,16 @@ type logEntry struct {
 	hash     uint32
 }
 
-// book holds the pins of the group. Of two for one flow, the one that ends later wins. A pin is never withdrawn: a new connection
-// from the same port of the client follows it, too, so that hosts agree without knowing when a connection has ended.
+// pinStore holds the pins of all hosts. If a flow has two pins, the one that expires later wins. Pins are never withdrawn, they only
+// expire. A new connection from the same client port follows the old pin, so the hosts agree without knowing when a connection has
+// ended.
 type book struct {
 	ports map[forward.Key]map[uint32]pin
-	// shown lacks the ports whose nodes have changed since it was made.
+	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
 	shown map[forward.Key]*Pins
-	log   []logEntry // by sequence; it also has entries that were replaced
-	// The last number that any pin got, and that one of this host got.
+	log   []logEntry // sorted by sequence; may include pins that were replaced since
+	// sequence is the sequence number of the newest pin, and lastOwn is the number of the newest pin that this host has created. Other
+	// hosts use the numbers to fetch only new pins.
 	sequence, lastOwn uint64
 }
 
@@ -65,7 +70,7 @@ func newBook() book {
 	return book{ports: map[forward.Key]map[uint32]pin{}, shown: map[forward.Key]*Pins{}}
 }
 
-// put reports whether the kernel needs a change.
+// put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
 func (b *book) put(port forward.Key, hash uint32, p pin) bool {
 	old, known := b.ports[port][hash]
 	if known && !p.until.After(old.until) || !known && len(b.ports[port]) >= MaxFlows {
@@ -75,7 +80,8 @@ func (b *book) put(port forward.Key, hash uint32, p pin) bool {
 		b.ports[port] = map[uint32]pin{}
 	}
 	b.sequence++
-	if p.sequence = b.sequence; p.own {
+	p.sequence = b.sequence
+	if p.own {
 		b.lastOwn = b.sequence
 	}
 	b.ports[port][hash], b.log = p, append(b.log, logEntry{b.sequence, port, hash})
@@ -86,7 +92,7 @@ func (b *book) put(port forward.Key, hash uint32, p pin) bool {
 	return true
 }
 
-// note pins the flows that another host would send elsewhere, and renews the pins of flows that go on.
+// pinFlows creates the pins that the flows need, and renews a pin once it covers only half of its flow's remaining time.
 func (b *book) note(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
 	slots := s.Direct.Slots()
 	for _, f := range flows {
@@ -99,16 +105,17 @@ func (b *book) note(s *forward.Service, flows []Flow, now time.Time) (changed bo
 	return changed
 }
 
-// strays reports whether a host that has not seen the flow would give it another node, although it should keep its own.
+// needsPin reports whether a flow must stay on its node although a host that has not seen the flow would choose another node.
 func strays(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	client := f.Hash&ClientBit != 0
 	switch {
-	case !s.Direct.Has(f.Node): // only connections stay with a node that gets no new ones
+	case !s.Direct.Has(f.Node): // only TCP connections stay on a node that gets no new flows
 		return s.Transport == model.TCP && !client
-	case s.Affinity > 0 && !client: // it follows its client
+	case s.Affinity > 0 && !client: // the flow follows the affinity entry of its client
 		return false
 	}
-	for lost := range uint32(2) { // the lowest bit of the kernel's hash
+	// The lowest bit of the kernel's hash was not stored, so try both values. The hash is scaled to a slot as hash * len(slots) / 2^32.
+	for lost := range uint32(2) {
 		if slots[uint64(f.Hash<<1|lost)*uint64(len(slots))>>32].Addr() != f.Node {
 			return true
 		}
@@ -116,7 +123,7 @@ func strays(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	return false
 }
 
-// expire reports whether it has removed a pin.
+// expire removes the expired pins, and reports whether there were any.
 func (b *book) expire(now time.Time) (changed bool) {
 	for port, pins := range b.ports {
 		for hash, p := range pins {
@@ -134,7 +141,7 @@ func (b *book) expire(now time.Time) (changed bool) {
 	return changed
 }
 
-// pins returns nil for a port without any, and the same pointer until they change.
+// pins returns the pins of a port, or nil if it has none. It returns the same pointer until the pins change.
 func (b *book) pins(port forward.Key) *Pins {
 	if b.shown[port] == nil && len(b.ports[port]) > 0 {
 		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(b.ports[port]))}
@@ -146,7 +153,7 @@ func (b *book) pins(port forward.Key) *Pins {
 	return b.shown[port]
 }
 
-// after lists the log behind a number.
+// logAfter returns the log entries with a sequence number above the given one.
 func (b *book) after(sequence uint64) []logEntry {
 	at, _ := slices.BinarySearchFunc(b.log, sequence+1, func(e logEntry, n uint64) int { return cmp.Compare(e.sequence, n) })
 	return b.log[at:]

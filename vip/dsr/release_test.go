@@ -6,6 +6,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// During a rolling upgrade, hosts of different releases exchange their state of direct server return. The files hold requests and
+// responses that release 0.4 has sent, and the current types must still decode them.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[question, answer](t, "testdata/0.4/direct.txt")
 	samples.DecodeExchanges[question, answer](t, "testdata/0.4/pins.txt")

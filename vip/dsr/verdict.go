@@ -10,8 +10,10 @@ import (
 	"headgate/gateway/forward"
 )
 
-// target is a ClusterIP that is asked for on a link. kube-proxy in IPVS mode puts ClusterIPs and the addresses of load balancers on
-// all nodes, which answer ARP for both unless strictARP is set. The ClusterIP shows that before the nodes take our address away.
+// arpTarget is a ClusterIP that is probed with ARP on an interface, to check whether direct server return (DSR) is safe.
+//
+// In IPVS mode, kube-proxy configures ClusterIPs and load balancer addresses on all nodes. Without strictARP, the nodes reply to ARP
+// for both, so with DSR they would take over the service's address. A reply for the ClusterIP reveals this before DSR is turned on.
 type target struct {
 	iface     string
 	clusterIP netip.Addr
@@ -19,11 +21,12 @@ type target struct {
 
 type probe struct {
 	next     time.Time
-	obstacle string
-	missed   bool // the last probe got no answer, and the one before it did
+	obstacle string // the reason why DSR is unsafe, or ""
+	missed   bool   // one probe got no reply; a second one in a row clears the obstacle
 }
 
-// target returns false if the port needs no probe. Neighbor discovery answers only for the addresses of the link.
+// arpTarget returns the port's probe target, and false if the port needs no probe. IPv6 never needs one, because a node replies to
+// neighbor discovery only for the addresses of the receiving interface.
 func (p *port) target() (target, bool) {
 	if p.wish == nil {
 		return target{}, false
@@ -31,6 +34,7 @@ func (p *port) target() (target, bool) {
 	return target{p.Interface, p.wish.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.wish.ClusterIP.Is4()
 }
 
+// runARPProbes sends the probes that are due, and updates their obstacles.
 func (k *Keeper) probe(ctx context.Context) {
 	k.mu.Lock()
 	wanted := map[target]probe{}
@@ -63,7 +67,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 }
 
-// ownVerdict needs the lock.
+// localVerdict says whether this host can serve a port with DSR, regardless of the other hosts. The caller must hold the lock.
 func (k *Keeper) ownVerdict(p *port) forward.Verdict {
 	t, needed := p.target()
 	result, probed := k.probes[t]
@@ -78,7 +82,8 @@ func (k *Keeper) ownVerdict(p *port) forward.Verdict {
 	return forward.Verdict{Ready: probed || !needed}
 }
 
-// Verdicts says which of the ports that ask for direct return all hosts can serve so. Those that are in doubt for a moment are left out.
+// Verdicts says for each port whether all hosts can serve it with DSR, or else why not. If another host merely does not offer the
+// port, that is reported only after gracePeriod. Ports with an empty verdict are omitted.
 func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
 	metadata := k.Members()
 	k.mu.Lock()
@@ -94,8 +99,11 @@ func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
 		d := k.doubtOf(key)
 		if d.text == "" || !v.Ready {
 			p.doubted = time.Time{}
-		} else if v.Ready = false; p.doubted.IsZero() {
-			p.doubted = time.Now()
+		} else {
+			v.Ready = false
+			if p.doubted.IsZero() {
+				p.doubted = time.Now()
+			}
 		}
 		if !p.doubted.IsZero() && (d.said || time.Since(p.doubted) > gracePeriod) {
 			v.Obstacle = d.text

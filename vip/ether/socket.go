@@ -1,6 +1,6 @@
-// Package ether sends and receives the Ethernet frames of one interface through a packet socket that follows
-// the interface's name: an interface that is deleted and made again, or changes its hardware address, needs no
-// new socket. It knows nothing of what the frames say. vip/arp and vip/ndp use it.
+// Package ether sends and receives raw Ethernet frames on one interface, without interpreting them. Its socket identifies the
+// interface by name, and keeps working if the interface is deleted and created again or changes its hardware address. vip/arp and
+// vip/ndp use it.
 package ether
 
 import (
@@ -16,20 +16,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoInterface says that there is no interface of the name now.
+// ErrNoInterface is returned while no interface has the given name.
 var ErrNoInterface = errors.New("no such interface")
 
-// ErrNotEthernet says that the interface has no Ethernet hardware address (a loopback, a tunnel).
+// ErrNotEthernet is returned for an interface without an Ethernet address, such as a loopback or an IP tunnel.
 var ErrNotEthernet = errors.New("the interface is not Ethernet")
 
 // addressBytes is the length of an Ethernet hardware address.
 const addressBytes = 6
 
-// returnPeriod is how often an interface that went down or away is looked for while somebody receives on it.
-// A packet socket says when an interface goes and not when it comes.
+// interfacePollInterval is how often Receive checks whether a lost interface is back. It has to poll, because a packet socket reports
+// the loss of its interface, but not its return.
 const returnPeriod = 100 * time.Millisecond
 
-// Socket is a packet socket on one interface. Its methods may be called from any goroutine; Receive from one.
+// Socket is a packet socket on one interface. It is safe for concurrent use, except that only one goroutine may call Receive.
 type Socket struct {
 	name     string
 	protocol uint16 // in network byte order
@@ -38,13 +38,13 @@ type Socket struct {
 	closed   chan struct{}
 	closing  sync.Once
 
-	mu    sync.Mutex // guards bound, and that one binds at a time
-	bound int        // index of the interface that the socket is on
+	mu    sync.Mutex // guards boundIndex, and serializes the calls of bind
+	bound int        // the interface that the socket is bound to; 0 forces a new bind
 }
 
-// Open opens a socket on the interface for frames of the EtherType, in the network namespace of the calling
-// thread; it needs CAP_NET_RAW. With EtherType 0 it sends only. The caller closes it. The error wraps
-// [ErrNoInterface] or [ErrNotEthernet] where that is the reason.
+// Open opens a socket that receives the interface's frames of one EtherType. With EtherType 0, the socket only sends. Open uses the
+// network namespace of the calling thread, and needs CAP_NET_RAW. The caller must close the socket. For a missing or unsuitable
+// interface, the error wraps [ErrNoInterface] or [ErrNotEthernet].
 func Open(iface string, etherType uint16) (*Socket, error) {
 	found, err := net.InterfaceByName(iface)
 	if err != nil {
@@ -72,7 +72,7 @@ func networkOrder(n uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, n))
 }
 
-// Close closes the socket; a Receive that waits ends. Closing twice is not an error.
+// Close closes the socket and unblocks Receive. It may be called more than once.
 func (s *Socket) Close() error {
 	var err error
 	s.closing.Do(func() {
@@ -82,8 +82,8 @@ func (s *Socket) Close() error {
 	return err
 }
 
-// Send sends a whole frame, its header included. It does not wait for a full queue of the interface: the error
-// then wraps ENOBUFS. While the interface is down it wraps ENETDOWN, while there is none [ErrNoInterface].
+// Send sends a complete frame, including its Ethernet header. The error wraps ENOBUFS if the interface's queue is full, ENETDOWN if
+// the interface is down, and [ErrNoInterface] if it does not exist.
 func (s *Socket) Send(frame []byte) error {
 	if _, err := s.Index(); err != nil {
 		return err
@@ -100,8 +100,8 @@ func (s *Socket) Send(frame []byte) error {
 	return nil
 }
 
-// Receive waits for a frame and returns its length. While the interface is down or away it waits for it to
-// come back. The only error is that the socket was closed: net.ErrClosed.
+// Receive waits for a frame and returns its length. If the interface is down or deleted, it waits until the interface is back. The
+// only possible error is net.ErrClosed.
 func (s *Socket) Receive(buffer []byte) (int, error) {
 	for {
 		length, _, err := s.conn.ReadFrom(buffer)
@@ -114,8 +114,8 @@ func (s *Socket) Receive(buffer []byte) (int, error) {
 	}
 }
 
-// comeBack waits until there is an interface of the name and binds to it: the socket does not report again that
-// one is away. False if the socket was closed.
+// awaitInterface waits until the interface exists, and binds the socket to it. Simply reading again would block forever, because the
+// socket reports a deleted interface only once. It returns false if the socket is closed.
 func (s *Socket) comeBack() bool {
 	s.unbind()
 	for s.pause() {
@@ -133,7 +133,7 @@ func (s *Socket) unbind() {
 	s.bound = 0
 }
 
-// pause waits a little; false if the socket was closed.
+// pause sleeps for interfacePollInterval. It returns false if the socket is closed.
 func (s *Socket) pause() bool {
 	t := time.NewTimer(returnPeriod)
 	defer t.Stop()
@@ -145,7 +145,8 @@ func (s *Socket) pause() bool {
 	}
 }
 
-// Index is the interface's index now. The error wraps [ErrNoInterface] if there is none.
+// Index returns the interface's current index, and binds the socket again if the index has changed. The error wraps [ErrNoInterface]
+// if the interface does not exist.
 func (s *Socket) Index() (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +158,7 @@ func (s *Socket) Index() (int, error) {
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: s.protocol, Ifindex: index})
 	})
 	if errors.Is(err, unix.ENODEV) {
-		// Whatever comes next is another one, even if it should get the same index.
+		// A recreated interface needs a new bind, even if it gets the same index.
 		s.bound = 0
 		return 0, fmt.Errorf("interface %s: %w", s.name, ErrNoInterface)
 	}
@@ -168,14 +169,14 @@ func (s *Socket) Index() (int, error) {
 	return index, nil
 }
 
-// HardwareAddr is the interface's address now.
+// HardwareAddr returns the interface's current hardware address.
 func (s *Socket) HardwareAddr() (net.HardwareAddr, error) {
 	if _, err := s.Index(); err != nil {
 		return nil, err
 	}
 	var own net.HardwareAddr
 	err := s.control(func(fd int) error {
-		// The kernel fills the name of a packet socket with the interface's present address.
+		// For a packet socket, getsockname returns the current hardware address of the bound interface.
 		name, err := unix.Getsockname(fd)
 		if link, ok := name.(*unix.SockaddrLinklayer); ok && link.Halen == addressBytes {
 			own = append(own, link.Addr[:addressBytes]...)

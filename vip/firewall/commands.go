@@ -12,22 +12,22 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// MarkMatch matches conntrack.Mark in the syntax of nft.
+// MarkMatch returns the nft expression that matches the connections which headgate forwards in the kernel, by their conntrack mark.
 func MarkMatch() string { return fmt.Sprintf("ct mark and %#x != 0", conntrack.Mark) }
 
 func iptablesMarkMatch() string { return fmt.Sprintf("-m connmark --mark %#x/%#[1]x", conntrack.Mark) }
 
-// Opening is a port that should be open.
+// Opening is a port that the host's firewall should allow.
 type Opening struct {
-	// From is one client, or the unspecified address for all of a family.
+	// From is the client to allow. 0.0.0.0 and :: stand for all clients of their family.
 	From     netip.Addr
 	Protocol string // "tcp" or "udp"
 	Port     uint16
-	// Interface is where the clients come in; "" if that is not known.
+	// Interface is the interface on which the traffic arrives, or "" if that is unknown.
 	Interface string
 }
 
-// span is an Opening of several ports in a row.
+// portRange is an Opening for the consecutive ports from Port to last.
 type span struct {
 	Opening
 	last uint16
@@ -40,6 +40,7 @@ func (s span) ports(separator string) string {
 	return fmt.Sprint(s.Port, separator, s.last)
 }
 
+// mergeIntoRanges combines the openings that differ only in consecutive ports.
 func spans(openings []Opening) (list []span) {
 	for _, o := range slices.SortedFunc(slices.Values(openings), func(a, b Opening) int {
 		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
@@ -53,10 +54,10 @@ func spans(openings []Opening) (list []span) {
 	return list
 }
 
-// script collects commands, each once.
+// script builds the shell command line that is suggested to the administrator. It drops duplicates, and puts reload commands last.
 type script struct {
 	commands, reloads []string
-	volatile          bool // a reboot undoes some of them
+	volatile          bool // some of the changes do not survive a reboot
 }
 
 func appendNew(list []string, command string) []string {
@@ -78,7 +79,7 @@ func (s *script) String() string {
 	return text
 }
 
-// insert puts a rule first into a chain of nftables or iptables.
+// insertAcceptRule adds the command that inserts an accept rule at the top of an nftables or iptables chain.
 func (s *script) insert(c Chain, nftMatch, iptablesMatch string) {
 	s.volatile = true
 	if t := c.table; t.program == nft {
@@ -88,7 +89,8 @@ func (s *script) insert(c Chain, nftMatch, iptablesMatch string) {
 	}
 }
 
-// iptables names the backend, because the plain command may belong to the other one.
+// iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
+// "iptables" may use the other backend.
 func (t *table) iptables() string {
 	command := t.family + strings.TrimPrefix(string(t.program), "ip")
 	if t.name != "filter" {
@@ -97,7 +99,8 @@ func (t *table) iptables() string {
 	return command
 }
 
-// Open returns one command that opens the ports in all suspect input chains, or "" if there is none. A remark may follow after ", and ".
+// OpenCommand returns a command line that opens the ports in every input chain that might block them, or "" if there is no such chain.
+// The command may be followed by advice that starts with ", and ".
 func (all Chains) Open(openings []Opening) string {
 	var s script
 	for _, o := range spans(openings) {
@@ -141,15 +144,17 @@ func (s *script) open(c Chain, o span) {
 	}
 }
 
-// Admit is like Open, for the connections of services in these forward chains.
+// AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes these forward chains accept the connections
+// which headgate forwards in the kernel.
 func (all Chains) Admit() string {
 	var s script
 	for _, c := range all {
 		switch c.table.program {
-		case ufw: // after the rules of 'ufw route', so that they keep their say
+		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
 			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules", strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")
-		case firewalld: // nobody else may write to its table, and with this setting no zone or policy sees translated connections
+		case firewalld:
+			// Only firewalld may write to its table. With this setting, it accepts DNAT connections without consulting zones or policies.
 			s.add("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 			s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
 		case nft, iptables, legacy:

@@ -1,6 +1,6 @@
-// Package firewall reads which firewalls a host has, and writes the commands that open them: for nftables, iptables with both of its
-// backends, ufw and firewalld. It changes nothing, and does not decide whether a packet passes. `headgate doctor` and the VIP
-// process run it.
+// Package firewall detects the firewalls on a host, and generates the commands with which an administrator can open them. It supports
+// nftables, both backends of iptables, ufw and firewalld. It changes nothing, and uses heuristics instead of evaluating the rules for
+// a packet. `headgate doctor` and the VIP process use it.
 package firewall
 
 import (
@@ -9,7 +9,7 @@ import (
 	"net/netip"
 )
 
-// program is what an administrator changes a table with.
+// program is the tool that manages a firewall table.
 type program string
 
 const (
@@ -20,10 +20,10 @@ const (
 	firewalld program = "firewalld"
 )
 
-// Hook is where a chain sees packets.
+// Hook is the netfilter hook to which a chain is attached.
 type Hook int
 
-// The hooks: the ports of processes are behind Input, the services in the kernel behind Forward, and those with direct return behind Output.
+// Traffic to local processes passes Input. Services that the kernel forwards pass Forward, or Output if they use direct server return.
 const (
 	Input Hook = iota + 1
 	Forward
@@ -33,28 +33,29 @@ const (
 // The families, as nft names them.
 const ipv4, ipv6, inet = "ip", "ip6", "inet"
 
-// table is one of another program.
+// table summarizes a firewall table that does not belong to headgate.
 type table struct {
 	family, name string
 	program      program
-	// dropsPorts is set if a rule drops by port, whoever the client is. A ban of clients is no reason to open anything.
+	// dropsPorts is set if a rule drops packets by port for all clients. Rules that ban certain addresses do not count, because they are
+	// no reason to open a port.
 	dropsPorts bool
-	// admits is set if a rule accepts the connections of services.
+	// acceptsServices is set if a rule accepts the connections that headgate forwards in the kernel.
 	admits bool
-	// zones are those of firewalld, by interface. Other interfaces are in its default zone.
+	// zones maps interfaces to their firewalld zones. An interface that is not listed is in the default zone.
 	zones map[string]string
 }
 
-// Chain is a base chain.
+// Chain is a base chain of a firewall, which means that it is attached to a hook.
 type Chain struct {
 	table *table
 	name  string
 	hook  Hook
-	// drops is set if its policy or a rule without conditions drops.
+	// dropsByDefault is set if the chain's policy or an unconditional rule drops packets.
 	drops bool
 }
 
-// Chains are those of all firewalls, or some of them.
+// Chains is a list of base chains, which may belong to different firewalls.
 type Chains []Chain
 
 // Read lists the chains of the caller's network namespace, except headgate's. The error wraps unix.EPERM without CAP_NET_ADMIN.
@@ -68,7 +69,7 @@ func Read(ctx context.Context) (Chains, error) {
 	return append(append(chains, four...), six...), errors.Join(err4, err6)
 }
 
-// String names the chain for people.
+// String returns the chain's name for use in messages.
 func (c Chain) String() string {
 	switch t := c.table; t.program {
 	case firewalld:
@@ -82,17 +83,17 @@ func (c Chain) String() string {
 	return "the nftables chain " + c.table.family + " " + c.table.name + " " + c.name
 }
 
-// Sees reports whether packets of the address's family pass the chain.
+// AppliesTo reports whether the chain processes packets of the address's family.
 func (c Chain) Sees(a netip.Addr) bool {
 	return c.table.family == inet || (c.table.family == ipv4) == a.Is4()
 }
 
-// Closed lists the chains of a hook that drop by default. Forward chains that accept the connections of services are left out.
+// Closed returns the chains of a hook that drop packets by default. It omits forward chains that already accept headgate's connections.
 func (all Chains) Closed(h Hook) Chains {
 	return all.where(func(c Chain) bool { return c.hook == h && c.drops && (h != Forward || !c.table.admits) })
 }
 
-// Suspects lists the chains that may have dropped a packet: the closed ones, and those that drop by port.
+// Suspects returns the chains that might drop headgate's traffic, either by default or by port. family is any address of the IP family.
 func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 	return all.where(func(c Chain) bool {
 		return c.hook == h && c.Sees(family) && (c.drops || c.table.dropsPorts) && (h == Input || !c.table.admits)
@@ -108,5 +109,5 @@ func (all Chains) where(is func(Chain) bool) (list Chains) {
 	return list
 }
 
-// ufwChain reports whether a chain shows that ufw is enabled. Its other chains stay when it is disabled.
+// indicatesUFW reports whether a chain exists only while ufw is enabled. ufw leaves its other chains behind when it is disabled.
 func ufwChain(name string) bool { return name == "ufw-user-input" || name == "ufw6-user-input" }

@@ -11,10 +11,14 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// test/system/doctor runs such commands on hosts with traffic, and has the real ufw and firewalld.
+// Each case sets up a firewall in a new network namespace with the shell command in its key. Its value is the command that must be
+// suggested to open the ports and to allow headgate's forwarded connections, or "" if none is needed. The test also runs that command.
+//
+// test/system/doctor tests the suggestions with real traffic, and with ufw and firewalld.
 func TestCommands(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft", "iptables"))
 	const (
+		// The two placeholders are the chain's hook and its rule.
 		chain = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
 		admit = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 	)
@@ -44,7 +48,7 @@ func TestCommands(t *testing.T) {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			all, err := Read(t.Context())
-			got, _, _ := strings.Cut(all.Open(openings)+all.Closed(Forward).Admit(), ", and ")
+			got, _, _ := strings.Cut(all.Open(openings)+all.Closed(Forward).Admit(), ", and ") // cut off the advice after the command
 			if err != nil || got != want {
 				return fmt.Errorf("got %q (%w), want %q", got, err, want)
 			}

@@ -9,15 +9,17 @@ import (
 	"strings"
 )
 
-// readLegacy asks iptables-legacy-save for the table "filter", but only if the kernel has it: asking would create it.
+// readLegacy reads the base chains of the iptables-legacy table "filter" from the output of iptables-legacy-save. It first checks that
+// the table exists, because running that command would create it.
 func readLegacy(ctx context.Context, family string) (Chains, error) {
-	names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names") // missing without the module
+	// the file is missing unless the kernel module is loaded
+	names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
 	if !slices.Contains(strings.Fields(string(names)), "filter") {
 		return nil, nil
 	}
 	t := &table{family: family, name: "filter", program: legacy}
 	path, err := exec.LookPath(t.iptables() + "-save")
-	if err != nil { // root's PATH often lacks this folder after su
+	if err != nil { // after su, root's PATH often lacks /usr/sbin
 		path = "/usr/sbin/" + t.iptables() + "-save"
 	}
 	text, err := exec.CommandContext(ctx, path, "-t", "filter").Output()
@@ -28,9 +30,9 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	for line := range strings.Lines(string(text)) {
 		switch words := strings.Fields(line); {
 		case len(words) < 2:
-		case words[0] == "-A":
+		case words[0] == "-A": // a rule, such as "-A INPUT -p tcp --dport 80 -j DROP"
 			chains.note(t, words[1], parseArguments(words[2:]))
-		case strings.HasPrefix(words[0], ":"): // a chain and its policy
+		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"
 			t.recognize(words[0][1:])
 			chains.note(t, words[0][1:], rule{drops: words[1] == "DROP"})
 		}
@@ -38,6 +40,7 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	return chains, nil
 }
 
+// parseLegacyRule summarizes a rule from its arguments after the chain name. A rule that starts with -j has no conditions.
 func parseArguments(words []string) rule {
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(" "+strings.Join(words, " ")+" ", " "+part+" ") })

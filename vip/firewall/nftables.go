@@ -14,10 +14,11 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// NF_DROP and NF_ACCEPT.
+// These are the kernel's verdict codes NF_DROP and NF_ACCEPT.
 const verdictDrop, verdictAccept = 0, 1
 
-// ReadNFTables is Read without iptables-legacy, and runs no program. rest is called between rules, which may be many.
+// ReadNFTables reads the base chains of other programs' firewalls over netlink. Unlike Read, it ignores iptables-legacy, and so needs
+// no external command. It calls yield for each chain and rule, so that the caller can let other work run during a long listing.
 func ReadNFTables(rest func()) (chains Chains, err error) {
 	s, err := nfnetlink.Open()
 	if err != nil {
@@ -26,10 +27,11 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 	defer s.Close()
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
 	tables := map[[2]string]*table{}
+	// dump lists all chains or all rules, and calls visit for each of them with its table.
 	list := func(kind uint16, each func(*table, nfnetlink.Attributes)) error {
 		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 			rest()
-			family, name := families[m.Family], m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // rules have the same attribute
+			family, name := families[m.Family], m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
 			if family == "" || strings.HasPrefix(name, "headgate_") {
 				return
 			}
@@ -56,7 +58,7 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 	return chains, nil
 }
 
-// recognize finds the program of a table by the name of one of its chains.
+// detectProgram infers which tool manages the table, from the table's name and the name of one of its chains.
 func (t *table) recognize(chain string) {
 	switch {
 	case t.name == "firewalld":
@@ -68,18 +70,20 @@ func (t *table) recognize(chain string) {
 	}
 }
 
-// rule is what matters of one.
+// rule summarizes the properties of a firewall rule that show whether it could block headgate.
 type rule struct {
 	drops, accepts bool
-	// What it matches: anything at all, ports, addresses, and the connections of services.
+	// conditional is set if the rule has any condition. matchesServices refers to the connections that headgate forwards in the kernel.
 	conditional, ports, addresses, ours bool
-	// iface is the incoming interface that it matches, and target the chain that it goes on in.
+	// iface is the incoming interface that the rule matches, and target is the chain to which it jumps.
 	iface, target string
 }
 
+// recordRule updates the summaries of a table and of one of its chains with a rule.
 func (all Chains) note(t *table, chain string, r rule) {
 	t.dropsPorts = t.dropsPorts || r.drops && r.ports && !r.addresses
 	t.admits = t.admits || r.accepts && r.ours
+	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
 	if zone, is := strings.CutPrefix(r.target, "filter_IN_"); is && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
 		t.zones[r.iface] = zone
 	}
@@ -90,7 +94,8 @@ func (all Chains) note(t *table, chain string, r rule) {
 	}
 }
 
-// parseExpressions counts "ct status" as a match of our connections: firewalld accepts them by "ct status dnat".
+// parseExpressions summarizes an nftables rule. Any test of "ct status" counts as matching headgate's connections, because firewalld
+// accepts them with "ct status dnat". The cases that end with continue are actions, and all other expressions are conditions.
 func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
 	byInterface := false
@@ -102,7 +107,7 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 		case "reject":
 			r.drops = true
 			continue
-		case "target":
+		case "target": // an iptables target
 			r.drops = data.At(unix.NFTA_TARGET_NAME).Text() == "REJECT"
 			continue
 		case "immediate":
@@ -126,7 +131,7 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
 			r.ports = r.ports || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
 			r.addresses = r.addresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
-		case "match":
+		case "match": // an iptables match extension
 			name := data.At(unix.NFTA_MATCH_NAME).Text()
 			if name == "comment" {
 				continue

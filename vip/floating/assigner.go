@@ -14,15 +14,16 @@ const (
 	// The pause after a failure starts at firstRetry, and doubles up to longestRetry.
 	firstRetry   = time.Second
 	longestRetry = 15 * time.Second
-	// secondRunAfter is the pause after the first success. A request of the previous owner may have reached the provider after ours.
+	// secondRunAfter is the pause after the first success. The hook runs again because a request from the previous owner may have reached
+	// the provider later than this host's request.
 	secondRunAfter = 10 * time.Second
 	// refreshEvery is the pause after later successes. These runs undo a change by somebody else, and reveal an expired token early.
 	refreshEvery = 5 * time.Minute
-	// electionTime is how long two owners need to agree on one after a partition has ended.
+	// electionTime is how long two hosts that both own a VIP need to agree on one owner after a network partition has ended.
 	electionTime = 2 * time.Second
 )
 
-// Hook asks the provider to route a VIP to this host. It must return when ctx ends.
+// Hook asks the hosting provider's API to route a virtual IP address (VIP) to this host. It must return when ctx is canceled.
 type Hook func(ctx context.Context, vip string) error
 
 // Assigner runs the hook for the VIPs that this host owns. Each VIP has at most one run at a time, and does not wait for other VIPs.
@@ -33,13 +34,13 @@ type Assigner struct {
 	log  *slog.Logger
 	vips []*assignedVIP
 
-	mu sync.Mutex // guards tenure of each VIP, and the fields of that tenure
+	mu sync.Mutex // guards each VIP's ownership, including its fields
 }
 
 type assignedVIP struct {
 	name    string
-	taken   chan struct{} // capacity 1: a tenure has begun
-	recheck chan struct{} // capacity 1: another host may have called the provider
+	taken   chan struct{} // capacity 1; signals that ownership has changed
+	recheck chan struct{} // capacity 1; signals that another host may have called the provider
 	tenure  *tenure       // nil while this host does not own the VIP
 }
 
@@ -58,7 +59,7 @@ func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assig
 	return a
 }
 
-// Take starts to run the hook for a VIP.
+// Take tells the Assigner that this host now owns a VIP, which starts the hook for it.
 func (a *Assigner) Take(vip string) {
 	a.replaceTenure(vip, &tenure{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
 }
@@ -120,7 +121,7 @@ func (a *Assigner) Run(ctx context.Context) error {
 	return nil
 }
 
-// keepAssigned runs the hook repeatedly until the current tenure ends.
+// keepAssigned runs the hook repeatedly until this host no longer owns the VIP.
 func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -137,7 +138,7 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	repeatAfter := secondRunAfter
 	for ctx.Err() == nil {
 		select {
-		case <-v.recheck: // the following run satisfies it
+		case <-v.recheck: // the run below also serves as this recheck
 		default:
 		}
 		err := a.hook(ctx, v.name)

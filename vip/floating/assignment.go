@@ -1,9 +1,10 @@
-// Package floating moves VIPs in networks where ARP has no effect, and a hosting provider routes each address to the server that its API
-// was last asked for. The administrator's hook (vip.hook) makes that API call.
+// Package floating moves virtual IP addresses (VIPs) in networks where ARP has no effect. In such networks, the hosting provider
+// routes an address to a server only after a call to its API. The administrator supplies a hook (the setting vip.hook) that makes this
+// call.
 //
-// The owner of a VIP runs the hook until it succeeds; see Assigner. Until then the provider may still send traffic to any other host, so
-// the other hosts accept that traffic and keep asking the owner; see Watcher. The package starts no program and sends no packet itself.
-// daemon/vipd provides the functions that do.
+// The host that owns a VIP runs the hook until it succeeds; see Assigner. Until then, the provider may still send the traffic to
+// another host, so the other hosts accept that traffic and poll the owner for its progress; see Watcher. The package itself starts no
+// program and sends no packet: daemon/vipd passes in the functions that do.
 package floating
 
 import "fmt"
@@ -11,7 +12,7 @@ import "fmt"
 // State is the progress of the hook for one VIP. Hosts exchange these values, so they must not change.
 type State string
 
-// The states.
+// These are the possible states.
 const (
 	Assigning State = "assigning" // the first run since the host took the VIP has not ended
 	Assigned  State = "assigned"  // the last run succeeded
