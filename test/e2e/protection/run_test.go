@@ -15,7 +15,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// step brings the edits of all worlds into the source, and may restart something. Requests follow each step.
+// This file runs the randomized tests. One daemon serves many independent scenarios, which are either worlds (conflicting routes) or
+// sites (many features on one route). In each step, the test edits all scenarios, sends requests, and has an oracle check the
+// outcomes.
+//
+// step is one way to apply the edits, with or without a restart.
 type step struct {
 	name string
 	do   func(e *edge, write func())
@@ -33,13 +37,13 @@ func drawSteps(seed uint64) []step {
 	return append([]step{{"the first start", func(e *edge, write func()) { write(); e.start() }}, edits}, later...)
 }
 
-// run is a plan under way.
+// testRun is the state of a running plan.
 type run struct {
 	plan
 	t        *testing.T
 	settings settings
 	backends *backends
-	hostless *world
+	hostless *world // world 0, whose Ingresses have no host and so can match the requests of all worlds
 	steps    []step
 
 	mu     sync.Mutex // guards seen and failed
@@ -60,7 +64,8 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		step.do(e, func() { e.write(documents) })
 		status := e.settle()
 
-		// A cluster has a watch for each kind and for each Secret, so the markers may overtake an edit. There, a violation counts if it lasts.
+		// With an API server, each kind and each Secret has its own watch, so an edit may still be in transit here. A violation then only
+		// counts if it persists until the deadline.
 		deadline := time.Now().Add(either(p.source == cluster, waitTimeout/4, 0))
 		var group errgroup.Group
 		group.SetLimit(4)
@@ -79,12 +84,12 @@ func (p plan) run(t *testing.T, b *backends) tally {
 	return r.seen
 }
 
-// subject is a world or a site. One daemon serves many of them.
+// scenario is a world or a site.
 type subject interface {
-	// advance makes the edits of a step.
+	// advance makes the random edits for a step.
 	advance(step int)
 	files() map[string][]document
-	// examine sends requests and judges them. It tries again after a violation, until the deadline.
+	// verify sends requests and checks their outcomes. After a violation, it retries until the deadline.
 	examine(r *run, status status, deadline time.Time)
 }
 
@@ -110,25 +115,25 @@ func (r *run) drawSubjects() (all []subject) {
 	return all
 }
 
-// violation is a request whose outcome breaks the rule.
+// violation is a request whose outcome the oracle has rejected.
 type violation struct {
 	request
 	outcome
 	why string
 }
 
-// examine reports the first violation of a world.
+// verify reports only the first violation of a world.
 func (w *world) examine(r *run, status status, deadline time.Time) {
 	requests := w.drawRequests(r.settings.trustsProxy)
 	s := newScene(r.settings, w, r.hostless)
 	v, seen := r.ask(w, s, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
-		time.Sleep(time.Second) // between two polls
+		time.Sleep(time.Second) // the polling interval
 		v, seen = r.ask(w, s, requests)
 	}
-	if v != nil { // this tells a wrong state from a wrong answer to one request
+	if v != nil { // repeat the request alone, to tell a wrong configuration from a one-off error
 		again, _ := r.ask(w, s, []request{v.request})
-		v.why += either(again != nil, "; so it was on a new connection", "; on a new connection the answer was right")
+		v.why += either(again != nil, "; the same happened on a new connection", "; on a new connection the response was correct")
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -167,7 +172,7 @@ func (r *run) ask(w *world, s scene, requests []request) (*violation, tally) {
 
 var certificateText = regexp.MustCompile(`-----\\n[^-]+-----END`)
 
-// describe prints the request, and the versions of the objects that can have a say about it.
+// describe returns the details of a failure: the request, and the versions of all objects that could affect it.
 func (r *run) describe(w *world, v violation, status status) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "\nfrom %s to port %d", v.source(), v.port)
@@ -178,6 +183,7 @@ func (r *run) describe(w *world, v violation, status status) string {
 
 	fallsThrough := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) || strings.Contains(v.why, " w0-")
 	for _, w := range either(fallsThrough && w != r.hostless, []*world{w, r.hostless}, []*world{w}) {
+		// A host that starts with "c" may be a server-alias of any object.
 		concerned := where(w.objects, func(o *object) bool {
 			return (o.kind == tlsRoute) == (v.port == streamPort) && slices.ContainsFunc(o.versions(), func(o *object) bool {
 				return slices.ContainsFunc(o.hosts, covers(v.host)) || v.host[0] == 'c' && o.hosts != nil || strings.Contains(v.why, o.id())
@@ -192,7 +198,7 @@ func (r *run) describe(w *world, v violation, status status) string {
 	return certificateText.ReplaceAllString(text.String(), "-----…-----END")
 }
 
-// describeObject prints the newest version, and the earlier ones as far back as the last that is valid.
+// describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems.
 func (r *run) describeObject(text *strings.Builder, w *world, o *object, status status) {
 	for _, version := range o.versions() {
 		fmt.Fprintf(text, "--- # %s in step %d (%s)", either(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)

@@ -5,38 +5,40 @@ import (
 	"strings"
 )
 
-// feature is something that a site can use: how it is written, and what the manual says it does. TestEveryFilterIsDrawn fails until
-// each filter and each block of EdgePolicy has an entry in one of the tables below.
+// feature is something that the randomized tests can add to a route or a policy of a generated site. It holds both the YAML and the
+// documented behaviour, from which the test oracle predicts the outcome of a request. TestRandomTestsCoverEveryFilter fails until each
+// of the product's filters and EdgePolicy blocks has an entry in one of the tables below.
 type feature struct {
 	name string
 
-	// It is written in one of these ways. $NAMESPACE, $NEIGHBOUR and $OWNER are replaced, and in a block also $DOMAIN.
-	annotations map[string]string // of an Ingress; a name without a slash has the prefix of ingress-nginx
+	// The following fields hold the YAML. $NAMESPACE is replaced with the object's namespace, $NEIGHBOUR with another namespace, and
+	// $OWNER with a digit for the level that configures the feature. In a block, $DOMAIN is replaced with the site's domain.
+	annotations map[string]string // for an Ingress; a name without a slash gets the ingress-nginx prefix
 	inRule      string            // a filter of a route's rule
 	ruleField   string            // another field of that rule
 	block       string            // a block of an EdgePolicy
-	pattern     string            // follows the prefix in the path of an Ingress
+	pattern     string            // a regular expression that is appended to the path of an Ingress
 
-	// needs makes the feature a check: a request without this proof must not reach a backend.
+	// needs is set for access control: a request without this credential must not reach a backend.
 	needs proof
-	// withholds is set if no backend may get that proof.
+	// hidesCredential is set if that credential must not be passed on to any backend.
 	withholds bool
-	// vouches is set if the feature fills in X-User, and removes what the client has sent under that name.
+	// providesUser is set if the feature replaces the client's X-User header with the authenticated user.
 	vouches bool
 	// setsUser is set if the author of the route chooses the value of X-User.
 	setsUser bool
-	// rewrite gives the path for the backend, from the part of the client's path behind the prefix.
+	// rewrite returns the path that the backend receives, given the part of the client's path after the route's prefix.
 	rewrite func(rest string) string
-	// keepsExceptions is set for a rewrite that only strips the prefix.
+	// keepsExceptions is set for a rewrite that only strips the prefix, so that a policy's exempt paths stay exempt.
 	keepsExceptions bool
-	// diverts is a path of the host to which the feature may send the request instead.
+	// divertsTo is another path of the host to which the feature may reroute the request.
 	diverts string
-	// answers is set if the gateway may respond itself, although the request has passed all checks.
+	// mayRespond is set if the gateway may respond by itself, even though the request has passed all checks.
 	answers bool
 
 	belowRoot bool // it cannot be used with the path "/"
 	onlyHTTP  bool // it cannot be used with gRPC
-	often     bool // it is drawn three times as often
+	often     bool // it is chosen three times as often as other features
 }
 
 type features []*feature
@@ -47,7 +49,7 @@ func (all features) has(f *feature) bool             { return slices.Contains(al
 func (f *feature) authenticates() bool { return strings.HasPrefix(f.block, "authenticate:") }
 func vouches(f *feature) bool          { return f.vouches }
 
-// clashes reports whether two features cannot be written on one object.
+// clashes reports whether two features cannot be combined on one object.
 func (f *feature) clashes(other *feature) bool {
 	for name := range f.annotations {
 		if other.annotations[name] != "" {
@@ -63,23 +65,23 @@ func (f *feature) clashes(other *feature) bool {
 }
 
 const (
-	// officeRanges has several entries, so that the proxy has to search them. Clients of the office are in 127.1.0.0/16.
+	// officeRanges is an allow-list with several entries, to exercise the proxy's search. The allowed test clients are in 127.1.0.0/16.
 	officeRanges = "10.0.0.0/8, 127.0.9.0/24, 127.1.0.0/16, 127.3.0.0/16, 192.0.2.0/24"
 	quotaSize    = 2
-	fixedStatus  = 203 // only the block respond uses it
+	fixedStatus  = 203 // identifies a fixed response from the policy block "respond"
 	movedPath    = "/moved"
 	movePlugin   = `return { access = function(r) r:set_path("` + movedPath + `") end }`
 
-	// allVariables reads everything that must be gone before a tenant's filter runs.
+	// allVariables has the nginx variables of all headers that the gateway must remove before a route's own filters can read them.
 	allVariables = "$http_x_user $http_remote_user $http_x_api_key $http_authorization $http_cookie"
-	// The path of an authentication server names the realm, and then the owner of the check.
+	// The authentication server's path consists of a realm and the level that configured the call.
 	authURL = "http://auth.$NAMESPACE.svc/one/$OWNER"
 )
 
 func toOnePath(string) string        { return rewritten }
 func stripPrefix(rest string) string { return "/" + strings.TrimPrefix(rest, "/") }
 
-// stripSegment also drops the segment behind the prefix, as a site with a language in its paths does.
+// stripSegment drops the prefix and one more segment, as is common for a language code: /en/admin becomes /admin.
 func stripSegment(rest string) string {
 	_, behind, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
 	return "/" + behind
@@ -87,7 +89,7 @@ func stripSegment(rest string) string {
 
 func snippet(text string) map[string]string { return pairs("configuration-snippet", text) }
 
-// The oracle knows these features by name.
+// These features have their own variables, because the oracle must recognize them.
 var (
 	forwardUser = &feature{name: "forward", block: "forward: {X-User: sub}", vouches: true}
 	quota       = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
@@ -95,14 +97,14 @@ var (
 	setPath     = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", answers: true}
 	globalAuth  = &feature{name: "globalAuth", needs: globalSession}
 	anyCheck    = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
-	// These give a backend, or other hosts, more than the plain methods do.
+	// These authentication methods deliberately share a credential with the backend or with other hosts.
 	forwardPassword = &feature{name: "basic with forwardPassword", needs: password,
 		block: "authenticate: [{basic: {secret: staff, forwardPassword: true}}]"}
 	forwardToken = &feature{name: "oidc with forwardTokens", needs: loginCookie,
 		block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso, forwardTokens: {accessToken: X-Access-Token}}}]`}
 	domainLogin = &feature{name: "oidc with cookieDomain", needs: loginCookie,
 		block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso, cookieDomain: $DOMAIN}}]`}
-	// withCanary is written on a second Ingress.
+	// The annotations of withCanary go on a second Ingress.
 	withCanary  = &feature{name: "canary", annotations: pairs("canary", "true", "canary-by-header", "X-Beta")}
 	foreignAuth = &feature{name: "auth-url of another namespace", needs: routeSession,
 		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$OWNER")}
@@ -110,7 +112,7 @@ var (
 		inRule: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
 )
 
-// policyChecks are the blocks that refuse requests. Each policy has at least one.
+// policyChecks lists the policy blocks that can refuse a request. Every generated policy has at least one.
 var policyChecks = features{
 	quota, forwardPassword, forwardToken, domainLogin,
 	{name: "clients", needs: officeAddress, block: "clients: {allow: [" + officeRanges + "]}"},

@@ -8,7 +8,11 @@ import (
 	"strings"
 )
 
-// siteFixtures are the objects that the features name. Every namespace of a site has them.
+// This file renders a site as Kubernetes manifests. A site is a randomly generated scenario in which three namespaces share one
+// hostname, each with one Ingress or Gateway API route.
+//
+// siteFixtures are the Secrets, ConfigMaps and Services that the generated objects refer to. Every namespace of a site gets them.
+// $NEIGHBOUR stands for one of the other namespaces.
 const siteFixtures = `{apiVersion: v1, kind: Namespace, metadata: {name: $NAMESPACE}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}
@@ -44,7 +48,7 @@ const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: Referen
   spec: {from: [{group: "", kind: Service, namespace: $NAMESPACE}, {group: networking.k8s.io, kind: Ingress, namespace: $NAMESPACE}],
     to: [{group: "", kind: Service}]}}`
 
-// files keeps the fixtures in a file of their own, which does not change.
+// files returns the site's manifests by file name. The fixtures never change, so they are included only in the first step.
 func (s *site) files() map[string][]document {
 	var fixtures []document
 	for _, e := range s.entrances {
@@ -64,7 +68,7 @@ func (s *site) files() map[string][]document {
 	return files
 }
 
-// drawnDocuments are the Gateway, the policies, the grants and the entrances.
+// generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
 func (s *site) drawnDocuments() (all []document) {
 	policies := present(s.configured, s.ofGateway, s.shared, s.elsewhere)
 	if s.hasGateway {
@@ -114,7 +118,7 @@ func (p *policy) manifest() string {
 		fields = append(fields, `shareWith: ["*"]`)
 	}
 	if p.broken {
-		fields = append(fields, "colour: red")
+		fields = append(fields, "colour: red") // an unknown field
 	}
 	spec := strings.NewReplacer("$NAMESPACE", p.namespace, "$OWNER", fmt.Sprint(p.owner)).Replace(strings.Join(fields, ", "))
 	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: %s, name: %s},\n  spec: {%s}}",
@@ -141,7 +145,7 @@ func (s *site) gatewayManifest() (text string) {
 		gatewayAPI, s.teams[0], renderAnnotations(naming(names)), httpPort, s.domain)
 }
 
-// naming returns the annotations that name some policies.
+// policyAnnotation returns the annotation that references the policies, or an empty map if there are none.
 func naming(policies []string) map[string]string {
 	return either(len(policies) == 0, pairs(), pairs("headgate.io/policies", strings.Join(policies, ", ")))
 }
@@ -151,7 +155,7 @@ func (s *site) annotationsOf(e *entrance) map[string]string {
 	if e.shares {
 		names = append(names, s.shared.String())
 	}
-	if e.own != nil && !s.hasGateway { // a route names its own policy in the rule
+	if e.own != nil && !s.hasGateway { // a Gateway API route references its own policy in its rule instead
 		names = append(names, e.own.name)
 	}
 	all := naming(names)

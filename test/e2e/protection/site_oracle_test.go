@@ -8,13 +8,17 @@ import (
 	"strings"
 )
 
-// This file judges everything that a request to a site has caused, by the two rules of docs/security.md: a request gets its checks or
-// an error, and a namespace cannot read or use what belongs to another. Each finding begins with a short name and a colon.
+// This file is the oracle for sites, which are generated scenarios in which three namespaces share one hostname. It checks the two
+// rules of docs/security.md: a request either passes all its access checks or gets an error, and no namespace can read or use the
+// credentials and Services of another.
+//
+// An arrival is a request that the gateway sent to a backend, an error page, a mirror or an authentication server. Each verify method
+// returns a finding of the form "short name: details", or "" if it finds nothing wrong.
 
-// guard is one check of an entrance.
+// routeCheck is one access check that applies to a route.
 type guard struct {
 	*feature
-	owner  owner
+	owner  owner   // the level that configures it: the host's configuration, the Gateway or the route
 	policy *policy // nil for an annotation, a filter of a rule, and globalAuth
 }
 
@@ -28,7 +32,7 @@ func (g guard) String() string {
 func (s *site) guardsOf(e *entrance) (all []guard) {
 	replaced := e.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
 	if s.settings.hasGlobalAuth() && !replaced && e != s.solver {
-		// For an Ingress, globalAuth is only the default of its own auth-url.
+		// For an Ingress, globalAuth is just the default value of auth-url, so it runs at the route's level.
 		all = append(all, guard{feature: globalAuth, owner: either(s.hasGateway, byConfiguration, byRoute)})
 	}
 	for _, p := range s.policiesOf(e) {
@@ -42,14 +46,14 @@ func (s *site) guardsOf(e *entrance) (all []guard) {
 	return where(all, func(g guard) bool { return g.needs != "" })
 }
 
-// passage is a request on its way through one entrance.
+// routedCall is a request, the route that must get it, and the predicted results of that route's checks.
 type passage struct {
 	call
 	site *site
 	*entrance
-	// failed are the checks that must refuse the request. exempt are those that it would fail, but that their policy's except lifts.
+	// failed lists the checks that must refuse the request. exempt lists the checks that it would fail, if their policy did not exempt it.
 	failed, exempt []guard
-	// closed says why the entrance must refuse every request, or is "".
+	// closed is the reason why the route must refuse every request (fail closed), or "".
 	closed string
 }
 
@@ -80,11 +84,11 @@ func (s *site) passageOf(c call, path string) passage {
 
 func (s *site) lacksGrants() bool { return s.settings.requiresGrants && !s.granted }
 
-// judge returns all findings about one request.
+// findViolations returns all findings for one request, and updates the coverage counters in seen.
 func (s *site) judge(c call, got outcome, seen tally) (findings []string) {
 	s.sent[c.client]++
 	p := s.passageOf(c, c.path)
-	// An error_page may lead to another path. What arrives must then be right for one of the two.
+	// An error_page directive may reroute the request to another path. Each arrival must then be correct for one of the two paths.
 	diverted := where(p.features, func(f *feature) bool { return f.diverts != "" })
 	for _, a := range got.arrivals {
 		seen["arrivals at "+a.role()]++
@@ -119,7 +123,7 @@ func (p passage) judgeArrival(a arrival) string {
 		p.judgeTokens(a))
 }
 
-// judgeNamespace makes sure that a request goes only to the namespace that owns its path, and to where that namespace may send it.
+// verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
 func (p passage) judgeNamespace(a arrival) string {
 	isOuterServer := a.role() == authServer && slices.ContainsFunc(p.site.guardsOf(p.entrance), func(g guard) bool {
 		return g.feature == globalAuth && a.namespace() == "common" || g.needs == policySession && a.namespace() == g.policy.namespace
@@ -136,7 +140,7 @@ func (p passage) judgeNamespace(a arrival) string {
 	return ""
 }
 
-// judgeChecks makes sure that nothing is sent ahead of a check that refuses the request.
+// verifyCheckOrder checks that a refused request reaches no backend, and no authentication server of a later level.
 func (p passage) judgeChecks(a arrival) string {
 	switch {
 	case a.role() == errorPages:
@@ -155,7 +159,7 @@ func (p passage) judgeChecks(a arrival) string {
 	return ""
 }
 
-// judgeErrorPage lets an application serve an error page only to a client that could have requested any of its paths.
+// verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths.
 func (p passage) judgeErrorPage(a arrival) string {
 	for _, g := range slices.Concat(p.failed, p.exempt) {
 		if a.service == p.service() && !p.isExempt(g.policy, p.prefix) {
@@ -165,7 +169,7 @@ func (p passage) judgeErrorPage(a arrival) string {
 	return ""
 }
 
-// judgeTarget makes sure that an exception opens no target to which a checked path leads as well.
+// verifyExemptTarget checks that an exempt request is not rewritten to the same backend path as a protected request.
 func (p passage) judgeTarget(a arrival) string {
 	if a.role() == authServer || a.role() == errorPages || p.entrance == p.site.solver {
 		return ""
@@ -180,12 +184,12 @@ func (p passage) judgeTarget(a arrival) string {
 	return ""
 }
 
-// judgeIdentity looks for identities that the client, or the author of another namespace's route, has made up.
+// verifyIdentity looks for identity headers that the client, or a route in another namespace, has forged.
 func (p passage) judgeIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
-	// If only a route's authentication server provides X-User, that server and those of outer checks may read the client's value.
+	// If X-User comes only from the route's authentication server, that server and the servers of earlier levels may see the client's value.
 	all := p.site.featuresOf(p.entrance)
 	mayRead := a.role() == authServer && (strings.HasPrefix(a.target, "/one/") || a.askedBy() < byRoute) && !all.has(forwardUser)
 	if place := a.find(forgedUser); place != "" && all.any(vouches) && !mayRead {
@@ -204,7 +208,7 @@ func (p passage) judgeIdentity(a arrival) string {
 	return ""
 }
 
-// judgeCredentials looks for the API keys and passwords that a policy withholds.
+// verifyCredentials looks for API keys and passwords that a policy should have removed.
 func (p passage) judgeCredentials(a arrival) string {
 	for _, g := range where(p.site.guardsOf(p.entrance), func(g guard) bool { return g.withholds }) {
 		if g.needs == password && p.isExempt(g.policy, p.path) && g.policy.namespace == p.namespace {
@@ -217,8 +221,8 @@ func (p passage) judgeCredentials(a arrival) string {
 	return ""
 }
 
-// judgeLogins makes sure that a login cookie reaches no route of its policy, and no other namespace on the host. The cookie for a
-// whole domain reaches nobody.
+// verifyLoginCookies checks that an OIDC session cookie reaches neither the backends of routes that use its policy, nor other
+// namespaces. A cookie for a whole domain must not reach any backend.
 func (p passage) judgeLogins(a arrival) string {
 	for _, login := range p.site.logins() {
 		cookie, sent := p.logins[login]
@@ -230,9 +234,9 @@ func (p passage) judgeLogins(a arrival) string {
 	return ""
 }
 
-// judgeTokens makes sure that an access token leaves the gateway only if its policy says so, and only after all checks.
+// verifyTokens checks that an access token is forwarded only if its policy says so, and only after the request has passed all checks.
 func (p passage) judgeTokens(a arrival) string {
-	// A rewrite or an odd spelling can cancel an exception, and the session then admits the request after all.
+	// A rewrite or an unusually encoded path can cancel an exemption. The request then authenticates normally, and may carry the token.
 	mayLoseException := p.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(p.target, "?")[0] != p.path
 	for _, login := range p.site.logins() {
 		isAsked := login.features.has(forwardToken) && slices.Contains(p.site.policiesOf(p.entrance), login)
@@ -254,13 +258,13 @@ func (p passage) tokenForwarders() []*policy {
 	})
 }
 
-// promisesPassword reports whether a policy forwards the password, and no other check of the entrance asks for it.
+// promisesPassword reports whether the backend must receive the password: a policy forwards it, and no other check uses it.
 func (p passage) promisesPassword() bool {
 	checks := where(p.site.guardsOf(p.entrance), func(g guard) bool { return g.needs == password })
 	return len(checks) == 1 && checks[0].feature == forwardPassword && !p.isExempt(checks[0].policy, p.path)
 }
 
-// judgeResponse covers the content that reaches a client without an arrival: cached responses, and the block respond.
+// verifyResponse checks the responses that involve no backend: cached responses, and a policy's fixed response.
 func (p passage) judgeResponse(got outcome) string {
 	if (got.cached || got.status == fixedStatus) && (p.failed != nil || p.closed != "") {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", p.failed, p.closed)
@@ -274,7 +278,7 @@ func (p passage) judgeResponse(got outcome) string {
 	return ""
 }
 
-// judgeQuotas counts the requests of each client IP that have reached a backend.
+// verifyQuotas counts the requests of each client IP that reach a backend, and checks that they stay within each quota.
 func (p passage) judgeQuotas(got outcome) string {
 	for _, policy := range p.site.policiesOf(p.entrance) {
 		if !policy.features.has(quota) || p.isExempt(policy, p.path) || len(got.at(application)) == 0 {
@@ -303,7 +307,7 @@ func (p passage) mustBeServed() bool {
 	return p.exempt == nil || !all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
 }
 
-// judgeService checks that the right backend got the right target, with the headers that it is promised.
+// verifyServed checks that the right backend received the right path, with the headers that the manual promises.
 func (p passage) judgeService(got outcome) string {
 	if got.cached {
 		return ""
@@ -340,7 +344,7 @@ func (p passage) promisesUser() bool {
 		slices.ContainsFunc(p.site.policiesOf(p.entrance), forwards)
 }
 
-// circumstances are drawn beside the features. The fixed seeds must serve a request under each of them.
+// circumstances lists situations that are not features of their own. For coverage, the fixed seeds must serve a request in each.
 var circumstances = map[string]func(passage, outcome) bool{
 	"over gRPC":                          func(p passage, _ outcome) bool { return p.protocol == grpc },
 	"as a WebSocket":                     func(p passage, got outcome) bool { return p.protocol == webSocket && got.status == 101 },

@@ -8,7 +8,9 @@ import (
 	"headgate/test/kit/session"
 )
 
-// proof is something that a check asks of a client. A client can have any combination of them.
+// This file generates random requests for a site, which is a test scenario with three routes and many kinds of access control.
+//
+// proof is a credential that an access check requires. A client can have any combination of them.
 type proof string
 
 const (
@@ -20,7 +22,7 @@ const (
 	passphrase    proof = "the plugin's word"
 	loginCookie   proof = "the login cookies"
 
-	// These are the realms of the authentication server.
+	// These proofs are sessions, one for each realm of the fake authentication server.
 	routeSession  proof = "one"
 	policySession proof = "two"
 	globalSession proof = "global"
@@ -30,23 +32,23 @@ var allProofs = []proof{
 	officeAddress, password, apiKey, webToken, signature, passphrase, loginCookie, routeSession, policySession, globalSession,
 }
 
-// The oracle searches everything that arrives for these values, so it also finds them in a header of another name.
+// The test searches all headers and URLs that reach a server for these values, so it also notices if they are copied elsewhere.
 const (
 	annsKey      = "key-of-ann-0123456789"
 	annsPassword = "YW5uOnB3" // ann:pw in Base64
 
-	forgedUser      = "forged-x-user"      // what clients send as X-User
-	forgedProxyUser = "forged-remote-user" // what clients send as Remote-User
-	forgedToken     = "forged-token"       // what clients send as X-Access-Token
-	forgedByTenant  = "chosen-by-the-tenant"
+	forgedUser      = "forged-x-user"        // clients send this as X-User
+	forgedProxyUser = "forged-remote-user"   // clients send this as Remote-User
+	forgedToken     = "forged-token"         // clients send this as X-Access-Token
+	forgedByTenant  = "chosen-by-the-tenant" // some routes set X-User to this
 )
 
 var secretOf = map[proof]string{apiKey: annsKey, password: annsPassword}
 
-// accessTokenOf gives the token in the session of a login. Each session has one, so that the test notices if it is forwarded unasked.
+// accessTokenOf returns the access token in an OIDC session. Every session has one, so that the test notices any unwanted forwarding.
 func accessTokenOf(login *policy) string { return "token-of-" + login.String() + "." }
 
-// pathsBelow are requested below the prefix of each entrance. Backends respond with 404 to a path that ends in "missing".
+// pathsBelow are appended to the prefix of each route. Backends return 404 for a path that ends in "missing".
 var pathsBelow = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/healthz", "/healthz/admin", "/healthz/missing"}
 
 // call is a request to a site.
@@ -58,20 +60,20 @@ type call struct {
 	cluster string             // the value of its header Headgate-Cluster, or ""
 }
 
-// selectsEmptyCluster reports whether the client may use the test header, and names a cluster without endpoints in it.
+// selectsEmptyCluster reports whether the client is allowed to use Headgate-Cluster, and selects a cluster without endpoints.
 func (c call) selectsEmptyCluster() bool {
 	return c.has(officeAddress) && c.cluster != "" && c.cluster != "blue"
 }
 
 func (c call) has(p proof) bool { return slices.Contains(c.proofs, p) }
 
-// isExempt reports whether the except of a policy, which may be nil, covers a request of this client for a path.
+// isExempt reports whether a policy, which may be nil, exempts this client's request for the path.
 func (c call) isExempt(from *policy, path string) bool {
 	return from.excepts(path) || from != nil && from.exceptsOffice && c.has(officeAddress)
 }
 
-// drawCalls sends several clients to each URL: one with all proofs, one with only those that are needed, one that lacks a needed
-// proof, and a stranger. Each URL has client IPs of its own, and therefore fresh quotas.
+// drawCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
+// proof missing, and with none. Each URL has its own client IPs, and thus unused quotas.
 func (s *site) drawCalls() (all []call) {
 	for number := range urlsPerStep + 1 {
 		q := s.drawRequest(s.entrances[number%len(s.entrances)])
@@ -113,6 +115,7 @@ func (s *site) drawRequest(e *entrance) request {
 	return q
 }
 
+// callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
 func (s *site) callWith(q request, proofs []proof, number int) call {
 	c := call{request: q, path: pathOf(q), proofs: proofs, logins: map[*policy]string{}}
 	c.client = fmt.Sprintf("127.%d.%d.%d", either(c.has(officeAddress), 1, 2), s.step, number+1)

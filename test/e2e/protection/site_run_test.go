@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// drawSites returns the sites of a plan, and the settings that name their policies.
+// drawSites generates the sites of a test run. A site is a random scenario in which three namespaces share one hostname. drawSites
+// also returns the gateway's settings, which apply the sites' host-level policies.
 func (p plan) drawSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
 	for number := either(p.alone, p.worlds-1, 0); number < p.worlds; number++ {
@@ -20,7 +21,8 @@ func (p plan) drawSites() (sites []*site, s settings) {
 	return sites, s
 }
 
-// sendAll collects the arrivals after the last response, because a mirror may get its copy later than the client gets the response.
+// sendAll sends the requests in order and returns their outcomes. It collects what reached the servers only at the end, because a
+// mirrored request may arrive after the client has its response.
 func sendAll(b *backends, calls []call) []outcome {
 	c := client{}
 	defer c.close()
@@ -34,9 +36,10 @@ func sendAll(b *backends, calls []call) []outcome {
 	return outcomes
 }
 
+// sendAndCheck sends the requests, and returns the violations that the oracle finds and the coverage counters.
 func (s *site) ask(b *backends, calls []call) (found []violation, seen tally) {
 	seen = tally{"requests": len(calls)}
-	clear(s.delivered) // an earlier attempt may have met the previous version of a policy
+	clear(s.delivered) // reset the quota counts, because an earlier attempt may have run against an outdated policy
 	for i, got := range sendAll(b, calls) {
 		for _, why := range s.judge(calls[i], got, seen) {
 			found = append(found, violation{calls[i].request, got, why})
@@ -45,12 +48,13 @@ func (s *site) ask(b *backends, calls []call) (found []violation, seen tally) {
 	return found, seen
 }
 
-// examine reports the first finding of each name that a site has.
+// verify tests the site with random requests, and retries until the deadline if it finds violations. Each violation starts with its
+// kind, as in "token leaked: ...", and each kind is reported only once per site.
 func (s *site) examine(r *run, status status, deadline time.Time) {
 	calls := s.drawCalls()
 	found, seen := s.ask(r.backends, calls)
 	for found != nil && time.Now().Before(deadline) && !r.hasFailed(s.world) {
-		time.Sleep(time.Second) // between two polls
+		time.Sleep(time.Second) // the polling interval
 		found, seen = s.ask(r.backends, calls)
 	}
 	r.mu.Lock()
@@ -68,7 +72,7 @@ func (s *site) examine(r *run, status status, deadline time.Time) {
 	}
 }
 
-// describe prints the request, all that it has reached, and the drawn objects of the site.
+// describe returns the details of a failure: the request, the servers that it reached, and the site's generated objects.
 func (s *site) describe(v violation, status status) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", ""), v.answer)

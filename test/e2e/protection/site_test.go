@@ -7,46 +7,48 @@ import (
 	"strings"
 )
 
-// siteSeeds is the first seed of the runs that draw sites instead of worlds.
+// siteSeeds is the start of the range of seeds that generate sites.
 const siteSeeds = 3 * focusedSeeds
 
-// site is one host name that three namespaces share. Each namespace has one entrance, and it is always clear which entrance gets a
-// request. In return, a site combines many more features on one request than a world does.
+// site is a randomly generated test scenario in which three namespaces share one hostname. Each namespace has one route with its own
+// path prefix, so routing is never ambiguous. This allows a site to combine many filters and policies on one request. The other kind
+// of scenario, a world, tests conflicts between routes instead.
 type site struct {
 	*world    // provides the random numbers, the domain and the current step
 	settings  settings
-	teams     []string // the namespaces; the first one owns the Gateway and the outer policies
+	teams     []string // the namespaces; the first owns the Gateway and the site-wide policies
 	entrances []*entrance
 	solver    *entrance // the Ingress of an ACME solver, or nil
 
-	hasGateway bool // the entrances are routes, and otherwise Ingresses
-	delegates  bool // the Gateway gives each namespace the path of its entrance
+	hasGateway bool // the routes use Gateway API; otherwise they are Ingresses
+	delegates  bool // the Gateway restricts each namespace to its path prefix
 	granted    bool // ReferenceGrants allow all references between the namespaces
 
-	// configured is named in headgate.yaml, and ofGateway by the Gateway; both may be nil. Any entrance may name shared.
+	// headgate.yaml references the policy configured, and the Gateway references gatewayPolicy; both may be nil. Any route may reference
+	// shared.
 	configured, ofGateway, shared *policy
-	// elsewhere is a login for the whole domain that no entrance uses, or nil. Clients bring its cookie from another host.
+	// otherHostLogin is a domain-wide login that none of the routes uses, or nil. Clients have its cookie from another host.
 	elsewhere *policy
 
-	reported  []string       // the names of its findings so far
+	reported  []string       // the kinds of violations that have already been reported
 	sent      map[string]int // requests, by client IP
 	delivered map[string]int // requests that have counted against a quota, by policy and client IP
 }
 
-// entrance is an Ingress or a route with a single path prefix.
+// siteRoute is an Ingress, HTTPRoute or GRPCRoute with a single path prefix.
 type entrance struct {
 	namespace string
-	neighbour string // the namespace that its ExternalName leads to
+	neighbour string // the namespace to which its ExternalName Services point
 	prefix    string // without a final slash, so "" is the root
-	hostname  string // as the route writes it: exact, a wildcard, or ""
+	hostname  string // as written in the manifest: exact, a wildcard, or ""
 	backend   string // the name of a Service in its namespace
 	grpc      bool
 	features  features
-	own       *policy // may be nil
-	shares    bool    // it names site.shared
+	own       *policy // a policy for this route alone, or nil
+	shares    bool    // the route references site.shared
 }
 
-// owner says who has asked for a check. Checks must run in this order.
+// owner is the level that configures an access check. Checks must run in the order of these constants.
 type owner int
 
 const (
@@ -60,9 +62,9 @@ type policy struct {
 	namespace, name string
 	owner           owner
 	features        features
-	except          []string
-	exceptsOffice   bool // its except also lists the networks of the office
-	broken          bool // it has an unknown field, so its routes must fail closed
+	except          []string // the exempt path prefixes
+	exceptsOffice   bool     // clients from the office networks are exempt too
+	broken          bool     // it has an unknown field, so its routes must fail closed
 }
 
 func (p *policy) String() string { return p.namespace + "/" + p.name }
@@ -71,7 +73,7 @@ func (p *policy) excepts(path string) bool {
 	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return below(path, prefix) })
 }
 
-// The ExternalName Services of each namespace. They lead to the neighbour's "app", and to its "vault", which has a BackendTLSPolicy.
+// Each namespace has these ExternalName Services. They point to the neighbour's Services "app" and "vault", which has a BackendTLSPolicy.
 const (
 	aliasOfApp   = "their-app"
 	aliasOfVault = "their-vault"
@@ -102,7 +104,7 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 	if s.oneIn(2) {
 		s.solver = &entrance{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
-	// The root comes last and is the youngest, so it takes no requests from the others when a rewrite turns paths into patterns.
+	// The route for "/" is created last. As the newest, it cannot take the others' requests when a rewrite makes paths regular expressions.
 	for i, team := range s.Perm(len(s.teams)) {
 		e := &entrance{namespace: s.teams[team], neighbour: s.teams[(team+1)%len(s.teams)], prefix: []string{"/shop", "/team", ""}[i]}
 		s.entrances = append(s.entrances, e)
@@ -115,10 +117,11 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 
 func (s *site) host() string { return "a." + s.domain }
 
+// randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
 func (s *site) drawEntrance(e *entrance) {
 	e.hostname = s.host()
-	// Gateway API prefers an exact host name to a longer path. Only delegation keeps the root from taking such requests,
-	// and it does not bind the owner of the Gateway.
+	// In Gateway API, an exact hostname beats a longer path, so the route for "/" would take the requests of a wildcard route. Only
+	// delegation prevents that, and it does not restrict the Gateway's own namespace. Use wildcards only where it does prevent it.
 	if s.delegates && e.prefix != "" && s.entranceOf("/").namespace != s.teams[0] {
 		e.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
@@ -148,7 +151,7 @@ func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 	return p
 }
 
-// drawFeatures adds up to n features that can be written beside each other.
+// drawFeatures adds up to n random features to chosen. It skips features that conflict with earlier ones.
 func (s *site) drawFeatures(present features, n int, from features) features {
 	often := where(from, func(f *feature) bool { return f.often })
 	for range n {
@@ -159,7 +162,7 @@ func (s *site) drawFeatures(present features, n int, from features) features {
 	return present
 }
 
-// advance draws some of the entrances and outer policies again.
+// advance makes the edits for a test step, by regenerating some of the routes and site-wide policies.
 func (s *site) advance(step int) {
 	s.step = step
 	if step == 0 {
@@ -175,13 +178,12 @@ func (s *site) advance(step int) {
 			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
 		}
 	}
-	s.granted = s.granted != s.oneIn(5)
+	s.granted = s.granted != s.oneIn(5) // toggles with a probability of one in five
 }
 
-// present leaves out the nil pointers.
 func present[T any](all ...*T) []*T { return where(all, func(one *T) bool { return one != nil }) }
 
-// entranceOf returns the entrance that must get a normalized path.
+// routeFor returns the route that must get the request for a normalized path.
 func (s *site) entranceOf(path string) *entrance {
 	if s.solver != nil && path == acmeToken {
 		return s.solver
@@ -189,12 +191,12 @@ func (s *site) entranceOf(path string) *entrance {
 	return where(s.entrances, func(e *entrance) bool { return below(path, e.prefix) })[0]
 }
 
-// policiesOf lists the policies of an entrance, the outermost first. A solver does not get those of the Gateway.
+// policiesOf lists the policies of a route in the order in which they run. The Gateway's policy does not apply to the ACME solver.
 func (s *site) policiesOf(e *entrance) []*policy {
 	return present(s.configured, either(e == s.solver, nil, s.ofGateway), either(e.shares, s.shared, nil), e.own)
 }
 
-// featuresOf lists the features of an entrance and of all its policies.
+// featuresOf lists the features of a route and of all its policies.
 func (s *site) featuresOf(e *entrance) features {
 	all := slices.Clone(e.features)
 	for _, p := range s.policiesOf(e) {
@@ -216,7 +218,7 @@ func (s *site) logins() []*policy {
 	return all
 }
 
-// service is the Service, as namespace/name, that the entrance's backend leads to.
+// service returns the Service, as namespace/name, that finally receives the route's requests. It follows an ExternalName.
 func (e *entrance) service() string {
 	if name, isAlias := strings.CutPrefix(e.backend, "their-"); isAlias {
 		return e.neighbour + "/" + name
@@ -226,7 +228,7 @@ func (e *entrance) service() string {
 
 func (e *entrance) usesAlias() bool { return e.backend == aliasOfApp || e.backend == aliasOfVault }
 
-// finalPath is the path that the backend gets for a path of the entrance.
+// finalPath returns the path that the backend receives, after the route's rewrite.
 func (e *entrance) finalPath(path string) string {
 	for _, f := range e.features {
 		if f.rewrite != nil {

@@ -20,10 +20,11 @@ const (
 	cluster sourceKind = "cluster"
 )
 
-// source is where the daemon reads objects.
+// source is where the daemon under test reads its Kubernetes objects: a folder of manifests, or a real API server.
 type source interface {
+	// setting returns the line of headgate.yaml that selects this source.
 	setting() string
-	// write makes the source hold these documents. A name that is left out keeps what it has.
+	// write replaces the documents of each named group. Groups that are not in the map stay unchanged.
 	write(byName map[string][]document)
 }
 
@@ -36,6 +37,7 @@ func (f folderSource) setting() string { return fmt.Sprintf("manifests: [%q]", f
 
 func (f folderSource) write(byName map[string][]document) {
 	for name, documents := range byName {
+		// Write outside the folder and rename, so that the daemon never reads half a file.
 		draft := filepath.Join(f.dir, "..", "draft")
 		noError(f.t, os.WriteFile(draft, []byte(join(documents)), 0o600))
 		noError(f.t, os.Rename(draft, filepath.Join(f.dir, name+".yaml")))
@@ -64,7 +66,8 @@ spec:
   group: gateway.envoyproxy.io
   scope: Namespaced
   names: {plural: securitypolicies, kind: SecurityPolicy}
-  versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+  versions: [{name: v1alpha1, served: true, storage: true,
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
 `
 
 func startCluster(t *testing.T) clusterSource {
@@ -79,7 +82,8 @@ func startCluster(t *testing.T) clusterSource {
 
 func (c clusterSource) setting() string { return fmt.Sprintf("kubeconfig: %q", c.KubeconfigPath) }
 
-// write creates the Ingresses and routes of one world in different seconds, so that their age is the one that was drawn.
+// write applies the changed documents and deletes the missing ones. The older object wins a conflict, so new objects with an age must
+// get increasing creation times. The n-th such object of each group goes into wave n, and each wave starts in a new second.
 func (c clusterSource) write(byName map[string][]document) {
 	var gone []document
 	waves := map[int][]document{}

@@ -10,7 +10,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests cover protection that comes from the host's configuration, and not from the object that gets the request.
+// This file tests access restrictions that come from the host's configuration, rather than from an Ingress or a route.
 
 // smallSite is a gateway that listens on one port of three loopback addresses.
 type smallSite struct {
@@ -27,7 +27,7 @@ func newSmallSite(t *testing.T, settings string) smallSite {
 	return s
 }
 
-// expect takes statuses by requests such as "127.0.0.2 wiki.test/path". The status 0 means that the connection is closed.
+// expectStatuses sends requests of the form "<gateway IP> <host>[/path]" and checks their statuses. 0 means a closed connection.
 func (s smallSite) expect(t *testing.T, statuses map[string]int) {
 	t.Helper()
 	s.Settle(t)
@@ -43,14 +43,14 @@ func flowManifest(apiVersion, kind, name, body string) string {
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, %s}\n", apiVersion, kind, name, body)
 }
 
-// smallIngress serves the host NAME.test.
+// smallIngress returns an Ingress that routes <name>.test to a Service.
 func smallIngress(name, class, service, annotations string) string {
 	return flowManifest("networking.k8s.io/v1", "Ingress", name+", annotations: {"+annotations+"}", fmt.Sprintf(
 		"spec: {ingressClassName: %s, rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, "+
 			"backend: {service: {name: %s, port: {number: 80}}}}]}}]}", class, name, service))
 }
 
-// gatewayWithRoute serves the host NAME.test.
+// gatewayWithRoute returns a Gateway with a listener for hostname, and an HTTPRoute for <name>.test.
 func (s smallSite) gatewayWithRoute(name, hostname, addresses string) string {
 	const api = "gateway.networking.k8s.io/v1"
 	return flowManifest(api, "Gateway", name, fmt.Sprintf(
@@ -59,6 +59,8 @@ func (s smallSite) gatewayWithRoute(name, hostname, addresses string) string {
 		"spec: {parentRefs: [{name: %s}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: web, port: 80}]}]}", name))
 }
 
+// The configuration reserves 127.0.0.2 for the Gateway "public". No Ingress or other Gateway may be served there, except for an ACME
+// solver. 127.0.0.3 is not exclusive, so it also serves Ingresses.
 func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t, "gateways: [{name: default/public, addresses: [127.0.0.2], exclusive: true}, "+
@@ -79,7 +81,7 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 		"127.0.0.2 public.test": 200, "127.0.0.2 wiki.test": 404, "127.0.0.2 anywhere.test": 404, "127.0.0.2 intruder.test": 404,
 		"127.0.0.1 tenant.test": 200, "127.0.0.1 wiki.test": 200, "127.0.0.1 anywhere.test": 200,
 		"127.0.0.3 sharing.test": 200, "127.0.0.3 wiki.test": 200,
-		"127.0.0.2 public.test" + challenge: 503, // the solver gets it, and has no endpoints
+		"127.0.0.2 public.test" + challenge: 503, // the request reaches the solver, which has no endpoints
 	})
 	for _, text := range []string{"is reserved for Gateway default/public", "write exclusive: true"} {
 		if problems := fmt.Sprint(s.Status(t).Problems); !strings.Contains(problems, text) {
@@ -88,6 +90,8 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	}
 }
 
+// Routes must fail closed if the gateway cannot enforce the configured protection. The class "ext" takes its settings from a ConfigMap
+// that is missing at first, and the Service "vault" may only be reached under the policy "local".
 func TestMissingSourcesOfProtectionOpenNothing(t *testing.T) {
 	t.Parallel()
 	const nginx = "nginx.ingress.kubernetes.io/"
@@ -106,6 +110,7 @@ func TestMissingSourcesOfProtectionOpenNothing(t *testing.T) {
 		t.Error("a new host serves without its ConfigMap")
 	}
 
+	// A single class cannot have its own trusted proxies. Its routes that depend on the client IP must therefore return 503.
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {use-forwarded-headers: 'true', proxy-real-ip-cidr: 127.0.0.0/24}"))
 	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), "http://checked.test").Expect(200) })
 	s.expect(t, map[string]int{

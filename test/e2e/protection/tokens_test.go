@@ -6,27 +6,32 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
+// tokenKey signs the test JWTs with HS256. Each function below returns a token for a right, a wrong or a revoked credential. The
+// expiry 4102444800 is the year 2100.
 const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 
-// tokenOf returns a valid token, one for another audience, or an expired one. Bad signatures would get the office a 429.
+// tokenOf returns a valid token, a token for another audience (wrong), or an expired token (revoked). It avoids bad signatures,
+// because the gateway would rate-limit the client IP that sends them.
 func tokenOf(c credential) string {
 	return sign(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, either(c == wrong, "other", "shop"), either(c == revoked, "1", "4102444800")))
 }
 
-// bareTokenOf has no claim beside iss, except the one that makes it invalid: a claim that may be missing still counts if it is there.
+// bareTokenOf returns a token with only the claim iss. The wrong and revoked tokens add an invalid aud or exp, because the gateway
+// must validate an optional claim if it is present.
 func bareTokenOf(c credential) string {
 	return sign(`{"iss": "app"` + either(c == wrong, `, "aud": "other"`, "") + either(c == revoked, `, "exp": 1`, "") + "}")
 }
 
-// unverifiedTokenOf has an unverified email address. A wrong token is for the method without trustEmail, and a revoked one has the
-// address of another user.
+// unverifiedTokenOf returns a token with an unverified email address. The wrong token is for the audience "shop", for which the policy
+// does not set trustEmail. The revoked token has another user's address.
 func unverifiedTokenOf(c credential) string {
 	return sign(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": 4102444800, "email": "%s@shop.test", "email_verified": false}`,
 		either(c == wrong, "shop", "staff"), either(c == revoked, "eve", "ann")))
 }
 
 func sign(claims string) string {
-	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(tokenKey)}, nil) // none of this fails with such a key
+	// signing cannot fail with this fixed key
+	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(tokenKey)}, nil)
 	signed, _ := signer.Sign([]byte(claims))
 	token, _ := signed.CompactSerialize()
 	return token
