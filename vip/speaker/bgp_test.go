@@ -11,15 +11,19 @@ import (
 	"headgate/vip/grade"
 )
 
-// simRouters is a host's side of BGP. Its routes end with the process.
+// These tests simulate a group of hosts that announce virtual IPs (VIPs) by BGP. In the mode ByOwner one host announces a VIP, and in
+// the mode ByAll every healthy host does (ECMP). Time is simulated. runUntil(description, timeout, condition) returns the elapsed time,
+// and a timeout of 0 checks the condition at once. wantStableAfter(wait, d) waits, and then checks that no VIP changes state for d.
+
+// simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
 	host       *simHost
 	down       bool
 	bfdFailed  bool
-	withARP    netip.Addr
-	kernelOnly netip.Addr
+	withARP    netip.Addr // the address for which Path sets WithARP
+	kernelOnly netip.Addr // the address that works without the proxy
 	routes     []netip.Addr
-	first      []netip.Addr // of this run; nil before
+	first      []netip.Addr // the first announcement of the current process; nil before it
 	servers    map[string][]Server
 }
 
@@ -38,6 +42,7 @@ func (r *simRouters) Path(a netip.Addr) Path {
 
 func (r *simRouters) serve(vip string, servers []Server) { r.servers[vip] = servers }
 
+// setSessionDown also makes the host read all paths again, so tests call it with false after changing another field.
 func (r *simRouters) set(down bool) {
 	r.down = down
 	r.host.command(func(m *machine) { m.linksStale = true })
@@ -61,11 +66,12 @@ func (w *world) announcers(a netip.Addr) (list []*simHost) {
 	return list
 }
 
-// announcedBy is about the first address.
+// announcedBy returns the condition that exactly these hosts announce the first address of the first VIP.
 func (w *world) announcedBy(hosts ...*simHost) func() bool {
 	return func() bool { return slices.Equal(w.announcers(w.vips[0].Addresses[0].IP), hosts) }
 }
 
+// startBGPGroup starts the given number of hosts, and lets them settle.
 func routed(t *testing.T, hosts int, vips ...VIP) *world {
 	w := newWorld(t, 1, hosts, vips...)
 	for _, h := range w.hosts {
@@ -76,6 +82,7 @@ func routed(t *testing.T, hosts int, vips ...VIP) *world {
 	return w
 }
 
+// viewOf returns the role that h believes the other host to have for the first VIP, or the zero Server if it has none.
 func (h *simHost) sees(other *simHost) Server {
 	for _, s := range h.routers.servers[h.w.vips[0].Name] {
 		if s.Host == other.name {
@@ -90,10 +97,10 @@ func TestAllHealthyHostsAnnounce(t *testing.T) {
 	w.until("all announce", 0, w.announcedBy(w.hosts...))
 	w.quiet(time.Second)
 	if len(w.holders(w.vips[0])) > 0 || w.cache[w.vips[0].Addresses[0].IP] != nil {
-		w.fail("an address of BGP is on the link")
+		w.fail("the BGP VIP is configured on an interface, or is in an ARP cache")
 	}
 	if len(w.owners(w.vips[1])) != 1 || len(w.announcers(w.vips[1].Addresses[0].IP)) > 0 {
-		w.fail("the VIP of ARP has not one owner, or is announced by BGP")
+		w.fail("the ARP VIP does not have exactly one owner, or is announced by BGP")
 	}
 	w.hosts[0].proxy = false
 	w.until("a dead proxy withdraws", 60*time.Millisecond, w.announcedBy(w.hosts[1:]...))
@@ -102,12 +109,14 @@ func TestAllHealthyHostsAnnounce(t *testing.T) {
 	}
 }
 
+// A host restarts. It must keep running until routers have processed its withdrawal. Afterwards it must tell the other hosts that it
+// is joining before it announces the VIP, so that they can prepare for redistributed connections.
 func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	w := routed(t, 3, vip("198.51.100.1", by(ByAll)))
 	h := w.hosts[0]
 	h.stop()
 	w.until("a withdrawal", time.Second, w.announcedBy(w.hosts[1:]...))
-	if took := w.until("the end", time.Second, func() bool { return h.machine == nil }); took < overlap*9/10 {
+	if took := w.until("the process ends", time.Second, func() bool { return h.machine == nil }); took < overlap*9/10 {
 		w.fail("it ended %s after its withdrawal", took)
 	}
 	w.run(time.Second)
@@ -116,7 +125,7 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	}
 	h.start()
 	w.until("joining", time.Second, func() bool { return w.hosts[1].sees(h).Role == Joining && w.hosts[2].sees(h).Role == Joining })
-	if took := w.until("back", time.Second, w.announcedBy(w.hosts...)); took < joinDelay*9/10 {
+	if took := w.until("all hosts announce again", time.Second, w.announcedBy(w.hosts...)); took < joinDelay*9/10 {
 		w.fail("it announced %s after the others heard of it", took)
 	}
 	w.run(time.Second)
@@ -137,7 +146,7 @@ func TestPlannedChangesLeaveNoGap(t *testing.T) {
 		b.stop()
 		w.until("the drained host is better than none", 2*time.Second, func() bool { return b.machine == nil && w.announcedBy(a)() })
 		b.start()
-		w.until("back", 2*time.Second, w.announcedBy(b))
+		w.until("the restarted host has it again", 2*time.Second, w.announcedBy(b))
 		a.command(func(m *machine) { m.undrain() })
 		b.has(grade.Network)
 		w.until("the host that reaches the nodes has it", 4*time.Second, w.announcedBy(a))
@@ -175,6 +184,8 @@ func TestHostWithoutASessionIsNotReliedOn(t *testing.T) {
 	}
 }
 
+// If all proxies hang, the VIP stays announced, because they may only be busy. If all are dead, only the address that the kernel
+// serves by itself stays announced.
 func TestProxiesThatCannotServe(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		v := vip("198.51.100.1", by(mode))
@@ -200,7 +211,8 @@ func TestProxiesThatCannotServe(t *testing.T) {
 	}
 }
 
-// Routers that kept the routes drop those that the first announcement lacks.
+// During a graceful restart, routers keep a host's routes, and then drop any route that its first announcement lacks. So that
+// announcement must contain the VIP, even if the session is not up yet.
 func TestLoneHostRestartsWithItsRoutes(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		w := routed(t, 1, vip("198.51.100.1", by(mode)))
@@ -218,7 +230,7 @@ func TestLoneHostRestartsWithItsRoutes(t *testing.T) {
 	}
 }
 
-// A host of release 0.2 has the same name for the VIP, and no mode.
+// One host serves a VIP by ARP, as release 0.2 always does, and the other announces the same VIP by BGP. Each must act as if alone.
 func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	arp := vip("192.0.2.10")
 	w := newWorld(t, 1, 2, arp)
@@ -235,6 +247,7 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	}
 }
 
+// After 20 random faults and their repair, all hosts must announce the ECMP VIP, and exactly one host the other VIP.
 func TestRandomFaultsWithBGP(t *testing.T) {
 	first, n := seeds(t)
 	all := append(faults(),
@@ -251,7 +264,7 @@ func TestRandomFaultsWithBGP(t *testing.T) {
 			f.do(w, h, w.other(h))
 			w.run(w.between(0, time.Second))
 		}
-		for range 2 { // a fault may end late
+		for range 2 { // twice, because a delayed fault may take effect after the first repair
 			w.run(5 * time.Second)
 			w.repair()
 		}

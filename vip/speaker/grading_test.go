@@ -9,7 +9,17 @@ import (
 	"headgate/vip/grade"
 )
 
-// has gives the host exactly these facts. A host of release 0.3 knows only the fact Network.
+// These tests simulate hosts that share a virtual IP (VIP), and check how their health moves it. A "fact" is a fault that lowers a
+// host's health grade from current (healthy) to impaired, stale or down:
+//
+//   - Disk (the disk is full) makes it impaired.
+//   - Source (the cluster cannot be read), Starting and NoDaemon make it stale.
+//   - Network (most nodes are unreachable) makes it down.
+//
+// Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes state for d,
+// and wantStableAfter(wait, d) waits first.
+
+// setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact Network.
 func (h *simHost) has(facts ...grade.Fact) {
 	a := grade.Healthy()
 	for _, fact := range facts {
@@ -46,7 +56,7 @@ func (w *world) servedBy(hosts ...*simHost) func() bool {
 	return func() bool { return slices.Equal(w.serving(), hosts) }
 }
 
-// avoids reports that other hosts get all the traffic.
+// servedWithout returns the condition that the first VIP is served, but not by h.
 func (w *world) avoids(h *simHost) func() bool {
 	return func() bool { return len(w.serving()) > 0 && !h.serves(w.vips[0]) }
 }
@@ -137,7 +147,7 @@ func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 			h := before[0]
 			other := w.other(h)
 			other.ungraded = partner == "0.3"
-			other.command(func(m *machine) { m.published = nil })
+			other.command(func(m *machine) { m.published = nil }) // makes the partner publish again, in the format of its release
 			h.powerOff()
 			w.run(2 * time.Second)
 			if partner == "stale" {
@@ -170,6 +180,7 @@ func TestBootingHostsServeIfNobodyElseCan(t *testing.T) {
 	})
 }
 
+// A host that is still preparing, for example by opening a port, keeps the VIPs that it has, but takes none back.
 func TestHostThatOpensPortsTakesNothingAndKeepsAll(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		w := gradedGroup(t, 2, v)
@@ -186,6 +197,8 @@ func TestHostThatOpensPortsTakesNothingAndKeepsAll(t *testing.T) {
 	})
 }
 
+// A fault of 4 s is too short to move the VIP. After a longer fault, the host waits 10 s before it takes the VIP back, and 20 s after
+// the next fault. So a host that stays healthy for only 15 s at a time gets the VIP back only once.
 func TestFlappingFaultIsDamped(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		w := gradedGroup(t, 2, v)
@@ -259,6 +272,7 @@ func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 	})
 }
 
+// A host that cannot fully serve a VIP (it is "impeded") must not get the VIP back, even from a stale host.
 func TestNoVIPGoesToAHostThatCannotServeIt(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10"))
 	first := w.owner()

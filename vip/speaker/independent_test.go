@@ -8,10 +8,13 @@ import (
 	"headgate/vip/grade"
 )
 
+// The kernel serves an independent virtual IP (VIP) without the HTTP proxy. Two simulated hosts whose proxies are down must still
+// serve such a VIP, keep it stable, and fail over. inEachMode repeats the test for ARP, BGP and ECMP.
 func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true
-		w := newWorld(t, 1, 2, v)
+		const seed, hosts = 1, 2
+		w := newWorld(t, seed, hosts, v)
 		for _, h := range w.hosts {
 			h.proxy = false
 			h.start()
@@ -30,6 +33,8 @@ func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 	})
 }
 
+// Neither a dead proxy nor a bad health grade moves an independent VIP between the two hosts. It moves only when its owner is marked
+// as "impeded", which means that the owner cannot fully serve this particular VIP.
 func TestIndependentVIPMovesOnlyIfItIsImpeded(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true

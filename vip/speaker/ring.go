@@ -8,16 +8,20 @@ import (
 	"headgate/vip/election"
 )
 
+// When a virtual IP (VIP) is handed over, the old owner keeps its open connections until they end (it drains them), but their packets
+// now arrive at the new owner. So all hosts that may hold connections of the VIP form a ring, and each host forwards packets of unknown
+// connections to the next host. This file works out which hosts are in the ring.
+
 // Holder is another host that may hold connections of a VIP.
 type Holder struct {
 	Host  election.Host
-	Owner bool // otherwise it handed the VIP over, and drains its connections
-	Ended bool // its speaker has ended or is silent, and perhaps the host is gone
+	Owner bool // false if the host has handed the VIP over and is draining
+	Ended bool // the host's VIP process has ended or sends no heartbeats, so the host itself may be gone
 }
 
-// Next returns the host after self in the forwarding ring of all hosts that may hold connections of a VIP; "" if there is no other. All hosts
-// use the same order, so a packet passes them all, wherever it starts. Forwarding to the previous owner instead would skip a host when a VIP
-// moves back. Hosts whose speaker has ended come last, so that no host is missed if they are gone.
+// Next returns the host that follows self in the ring, or "" if there is no other host. All hosts sort the ring by name, so a packet
+// visits every host wherever it starts. Simply forwarding to the previous owner would skip a host when a VIP moves back. Hosts marked
+// Ended come last, so that they do not break the chain of live hosts if they are gone.
 func Next(self election.Host, others []Holder) election.Host {
 	if len(others) == 0 {
 		return ""
@@ -36,11 +40,11 @@ func Next(self election.Host, others []Holder) election.Host {
 	return all[(at+1)%len(all)].Host
 }
 
-// silentHolds is how long a silent host stays in the ring. On a busy machine it may be heard again.
+// silentHolderGrace is how long a host stays in the ring after its heartbeats have timed out. It may only be overloaded.
 const silentHolds = 10 * time.Second
 
-// sharing returns the other hosts that may hold connections of the VIP, including those whose speaker has ended. It returns nil while there is
-// a host of an older release, which always forwards to the previous owner.
+// ringHolders returns the other hosts in the VIP's ring. It returns nil, rather than an empty list, if no ring is possible because a
+// host runs an older release that always forwards to the previous owner.
 func (m *machine) sharing(u *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, p := range m.members {
@@ -63,19 +67,21 @@ func (m *machine) sharing(u *vipState, now time.Time) []Holder {
 	return holders
 }
 
-// gave reports that the host's speaker ended during a handover that succeeded. Its last message may have been lost.
+// endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
+// higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
 func (p *member) gave(e *entry, top uint32) bool {
 	return p.proven && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && top > e.Term
 }
 
-// keeps reports that the host is draining connections of the VIP of e.
+// isDraining reports whether the host drains connections of the VIP that e describes. It signals that by offering the VIP to itself.
 func (p *member) keeps(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
 // updateRing calls Config.Share if the holders of a VIP have changed.
 func (m *machine) updateRing(u *vipState, now time.Time) {
-	if m.Share == nil || m.KeepFlows == 0 || u.Mode.BGP() || !m.settled { // a host that just started has not heard all members
+	// during the start-up wait, the list of holders may be incomplete
+	if m.Share == nil || m.KeepFlows == 0 || u.Mode.BGP() || !m.settled {
 		return
 	}
 	holders := m.sharing(u, now)

@@ -8,25 +8,26 @@ import (
 	"headgate/vip/election"
 )
 
-// Role is what a host does for a VIP of BGP.
+// Role is the part that a host plays in serving a virtual IP (VIP) that is announced by BGP. Several hosts can have connections of
+// such a VIP at the same time, so they need to know each other's roles to forward packets to the right host.
 type Role string
 
 // The roles.
 const (
-	Joining  Role = "joining"  // it is about to announce the VIP
-	Serving  Role = "serving"  // it announces the VIP
-	Draining Role = "draining" // it has withdrawn the VIP, and may still have connections
+	Joining  Role = "joining"  // the host is about to announce the VIP
+	Serving  Role = "serving"  // the host announces the VIP
+	Draining Role = "draining" // the host has withdrawn the VIP, but may still have connections
 )
 
-// Server is a host that has or will get connections of a VIP of BGP.
+// Server is a host that has connections of a BGP VIP, or is about to get some.
 type Server struct {
 	Host election.Host `json:"host"`
 	Role Role          `json:"role"`
-	// Ended is set if the speaker of a draining host has ended, as in a restart. Its kernel and its proxy may go on.
+	// Ended is set if the VIP process of a draining host has ended, for example for a restart. Its proxy may still be serving.
 	Ended bool `json:"ended,omitempty"`
 }
 
-// ServingHosts names the hosts that get new connections: the owner, or all that announce a VIP of the mode ByAll.
+// ServingHosts returns the hosts that get new connections. That is the VIP's owner or, with ECMP (ByAll), every host that announces it.
 func (v VIPStatus) ServingHosts() (hosts []string) {
 	if v.Mode != ByAll && v.Owner != "" {
 		return []string{string(v.Owner)}
@@ -41,7 +42,7 @@ func (v VIPStatus) ServingHosts() (hosts []string) {
 
 // updateServers calls Config.Serve for each VIP whose servers have changed.
 func (m *machine) updateServers(now time.Time) {
-	if !m.settled { // a host that just started has not heard all members
+	if !m.settled { // during the start-up wait, this host may not know all other hosts yet
 		return
 	}
 	for _, u := range m.vipStates {
@@ -61,9 +62,10 @@ func (m *machine) setServers(u *vipState, list []Server) {
 	}
 }
 
-// servers are sorted by name. A host that fell silent, or was killed while it served, is not among them.
+// listServers returns the VIP's servers, sorted by name. It omits hosts whose heartbeats have timed out, and hosts that crashed while
+// they were announcing the VIP.
 func (m *machine) servers(u *vipState, now time.Time) (list []Server) {
-	var successor uint32
+	var successor uint32 // the ID of the host to which the owner is handing the VIP, or 0
 	if u.offer.to != "" {
 		successor = hostID(u.offer.to)
 	} else if owner, claimed := m.strongest(u); owner != nil {

@@ -1,8 +1,8 @@
-// Package speaker is the state machine that decides which VIPs this host serves. It runs in the VIP process.
+// Package speaker is the state machine that decides which virtual IP addresses (VIPs) this host serves. It runs in the VIP process.
 //
-// Its inputs are the heartbeats of the other members, the health of the proxy, and events from the kernel. Its outputs are addresses,
-// announcements and this host's own heartbeat. daemon/vipd connects all of these through interfaces. The machine runs in one
-// goroutine and never reads a clock, so the simulation in the tests runs exactly the code that a host runs.
+// Its inputs are the heartbeats of the other hosts in the group (the members), the health of the proxy, and events from the kernel.
+// Its outputs are addresses, announcements and this host's own heartbeat. daemon/vipd connects all of these through interfaces. The
+// machine runs in one goroutine and never reads a clock, so the simulation in the tests runs exactly the code that a host runs.
 //
 // Each VIP is in the state Init, Backup or Active. Start reading at step in machine.go, and then decide.go. The rules are:
 //
@@ -43,7 +43,7 @@ type Address struct {
 	IP        netip.Addr
 	Bits      int // length of the prefix; 32 or 128 adds no route
 	Interface string
-	// Routed is set if the router sends the address to another one of the same VIP. It is neither announced nor probed.
+	// Routed is set if the router uses another address of the same VIP as the next hop for this address. It then needs no ARP or NDP.
 	Routed bool
 }
 
@@ -51,26 +51,27 @@ type Address struct {
 type Link struct {
 	Up           bool // administratively up and with a carrier
 	HardwareAddr net.HardwareAddr
-	Mute         string // why IPv4 VIPs without a prefix could not answer from it; "" if they could
+	// why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route; "" if it could
+	Mute string
 }
 
-// Kernel keeps addresses. Its methods are called from the goroutine of Run only.
+// Kernel configures the addresses of VIPs on the interfaces. Its methods are only called from the goroutine of Run.
 type Kernel interface {
-	// Apply makes the kernel hold exactly these of our addresses, each for lifetime from now on.
+	// Apply adds or refreshes the desired addresses with the given lifetime, and removes all other VIP addresses.
 	Apply(desired []Address, lifetime time.Duration) error
-	// Held gives those of our addresses that the kernel has.
+	// Held returns the VIP addresses that are currently configured.
 	Held() ([]Address, error)
 	// Link returns the state of an interface. An error counts as down.
 	Link(name string) (Link, error)
 }
 
-// Wire speaks ARP and NDP. Probe is called from goroutines of its own, the others from that of Run.
+// Wire sends and receives ARP and NDP. Probe is called concurrently, and the other methods only from the goroutine of Run.
 type Wire interface {
 	// Announce tells the neighbours that the address is here.
 	Announce(a Address) error
-	// Watch names the addresses whose announcements by others are conflicts.
+	// Watch sets the addresses for which an announcement by another machine is reported as a Conflict.
 	Watch(addresses []Address)
-	// Probe asks who has the address; false means that nobody answered within 40 ms.
+	// Probe returns the MAC address of the machine that has the address, or false if no machine responds within 40 ms.
 	Probe(ctx context.Context, a Address) (net.HardwareAddr, bool, error)
 }
 
@@ -84,10 +85,10 @@ type MemberKind int
 
 // The kinds of MemberEvent.
 const (
-	MemberHeard   MemberKind = iota // it is alive; State is what it published, or nil if that has not changed
-	MemberSilent                    // nothing was heard from it for too long, on any path
-	MemberCrashed                   // its speaker is proven to have ended, while its host still answers
-	MemberGone                      // it is not a member any more
+	MemberHeard   MemberKind = iota // the member is alive; State is its published state, or nil if that has not changed
+	MemberSilent                    // its heartbeats have timed out on all paths
+	MemberCrashed                   // its speaker is known to have ended, but its kernel still responds
+	MemberGone                      // it has been removed from the group
 	MemberQuiet                     // it has missed heartbeats, and MemberSilent may follow
 )
 
@@ -97,7 +98,7 @@ type MemberEvent struct {
 	Host   election.Host
 	Kind   MemberKind
 	State  []byte // the speaker keeps it, so the sender must not change it
-	Reason string // for people
+	Reason string // a human-readable explanation
 }
 
 // Conflict reports that somebody else announced one of our addresses.
@@ -109,8 +110,8 @@ type Conflict struct {
 // Health reports whether the proxy can serve.
 type Health struct {
 	Ready  bool
-	Why    NotReady // of a proxy that is not ready
-	Reason string   // for people: why not, or what is served
+	Why    NotReady // only meaningful if Ready is false
+	Reason string   // human-readable: why the proxy is not ready, or which configuration it serves
 }
 
 // NotReady is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
@@ -119,8 +120,8 @@ type NotReady int
 // The reasons why a proxy is not ready.
 const (
 	Forbidden NotReady = iota // this host must not serve: the VIP is given up
-	Dead                      // it certainly does not serve: the VIP stays, unless a silent host might serve it
-	Silent                    // it does not answer in time, but may serve on a busy machine: the VIP stays
+	Dead                      // the proxy is down: the VIP stays, unless a member without heartbeats might serve it
+	Silent                    // the proxy's health check times out, but it may only be busy: the VIP stays
 )
 
 // VIP is one or more addresses that are elected and move together.
@@ -128,73 +129,77 @@ type VIP struct {
 	// Name is unique, and the same on all hosts. The first address makes a good name.
 	Name      string
 	Addresses []Address
-	// Mode is the same on all hosts. A host with another mode, or of a release without modes, has a different VIP.
+	// Mode must be the same on all hosts. If a host uses another mode, its VIP of the same name counts as a different VIP.
 	Mode Mode
-	// Priority of this host for the VIP, 1–254; 0 is election.DefaultPriority. The mode ByAll ignores it and the next two.
+	// Priority is this host's priority for the VIP, from 1 to 254; 0 means election.DefaultPriority. The mode ByAll ignores Priority,
+	// NoPreempt and PreemptDelay.
 	Priority uint8
 	// NoPreempt leaves the VIP with its owner when a better host comes back.
 	NoPreempt bool
-	// PreemptDelay is how long a better host must have been ready; 0 is at once.
+	// PreemptDelay is how long a better host must have been ready before it gets the VIP.
 	PreemptDelay time.Duration
-	// Independent is set if the kernel serves the VIP without the proxy and the cluster, as it does for the control plane. Neither the
-	// proxy's health nor the grade then affects its owner. It is the same on all hosts.
+	// Independent is set if the kernel serves the VIP without the proxy and the cluster, as for the Kubernetes API servers. The health of
+	// the proxy and Config.Grade then do not affect who owns it. It must be the same on all hosts.
 	Independent bool
 }
 
-// Config is what a Speaker works with; Host, Kernel, Wire, Publisher and Log are required.
+// Config holds the settings and dependencies of a Speaker. Host, Kernel, Wire, Publisher and Log are required.
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// Groups are VIPs whose addresses SetGroups may change. They count towards MaxVIPs. One that has the name of a VIP adds routed
-	// addresses to it instead.
+	// Groups are VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs. A group that has the name of an entry
+	// in VIPs is not elected separately, but adds routed addresses to that VIP.
 	Groups []VIP
-	// Impeded names the VIPs and groups that this host cannot serve in full. For them it counts as down, whatever its grade.
+	// Impeded names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	Impeded []string
-	// Grade is the health of this host until SetFitness is called. The zero value counts as current.
+	// Grade is the health of this host until SetFitness is called. The zero value means healthy.
 	Grade grade.Assessment
 	// IgnoreGrade makes this host keep its VIPs although another host would serve better.
 	IgnoreGrade bool
 	// Members is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
 	Members  int
-	Draining bool // begin as after Drain
+	Draining bool // start as if Drain had been called
 	Timing   Timing
 
 	Kernel    Kernel
 	Wire      Wire
 	Publisher Publisher
-	Routers   Routers // required if a VIP has a mode of BGP
+	Routers   Routers // required if a VIP is announced by BGP
 	Log       *slog.Logger
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
 
-	// KeepFlows is how long this host drains the connections of a VIP that it handed over; 0 cuts them. Kept has the deadlines for VIPs that
-	// the previous run handed over.
+	// KeepFlows is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
 	KeepFlows time.Duration
-	Kept      map[string]time.Time
-	// Share is called when the other hosts that may hold connections of a VIP change, from the goroutine of Run and before the resulting
-	// transition. holders is nil if a host of an older release prevents a ring. Share may be nil.
+	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
+	Kept map[string]time.Time
+	// Share is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from the
+	// goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for the
+	// forwarding ring (see Next). Share may be nil.
 	Share func(vip string, holders []Holder)
-	// Serve is called when the servers of a VIP of BGP change, from the goroutine of Run, and before anything is announced, withdrawn or published.
-	// It may be nil.
+	// Serve is the counterpart of Share for BGP VIPs. It is called from the goroutine of Run when a VIP's servers change, before anything
+	// is announced, withdrawn or published. It may be nil.
 	Serve func(vip string, servers []Server)
-	// Resumed says that a previous run served the VIPs of BGP, so this host may have connections of them.
+	// Resumed is set if a previous process has served the BGP VIPs, so that this host may still have their connections.
 	Resumed bool
 
 	MemberEvents  <-chan MemberEvent
 	Conflicts     <-chan Conflict
 	Health        <-chan Health
 	KernelChanged <-chan struct{} // an address or a link changed
-	// RoutersChanged signals that Routers.Path may give other answers.
+	// RoutersChanged signals that the results of Routers.Path may have changed.
 	RoutersChanged <-chan struct{}
 }
 
 // Timing holds the speaker's durations. Zero values get their defaults.
 type Timing struct {
-	Lifetime     time.Duration // of an address while a member could take over: 2 s (the kernel keeps it up to 0.3 s longer)
-	Lasting      time.Duration // of an address while no member could: 60 s
-	Settle       time.Duration // the start-up wait before the first claim: 400 ms
-	OfferTimeout time.Duration // a successor that does not take over within it is passed over: 1 s
-	StopTimeout  time.Duration // for handing everything over at the end: 3 s
+	// Lifetime is how long an address stays in the kernel without a refresh, if a member could take over. The default is 2 s.
+	// The kernel may keep the address up to 0.3 s longer.
+	Lifetime     time.Duration
+	Lasting      time.Duration // replaces Lifetime while no member could take over; default 60 s
+	Settle       time.Duration // how long to wait for the members at start-up before taking a VIP; default 400 ms
+	OfferTimeout time.Duration // how long a successor gets to take an offered VIP; default 1 s
+	StopTimeout  time.Duration // how long the handovers at shutdown may take; default 3 s
 }
 
 func (t Timing) withDefaults() Timing {
@@ -215,7 +220,7 @@ func (t Timing) withDefaults() Timing {
 	return t
 }
 
-// Speaker runs the state machine. Its methods but Run may be called from any goroutine.
+// Speaker runs the state machine. All methods except Run are safe for concurrent use.
 type Speaker struct {
 	machine  *machine
 	config   Config
@@ -225,13 +230,13 @@ type Speaker struct {
 	ended    chan struct{}
 }
 
-// command is something that the administrator asks for; do runs in the goroutine of Run.
+// command is a function that must run in the goroutine of Run, because it accesses the state machine.
 type command struct {
 	do   func(now time.Time) error
 	done chan error // buffered, because the caller may be gone
 }
 
-// New makes a speaker; it starts nothing. The error names what of c cannot be used.
+// New validates the configuration and creates a Speaker. Call Run to start it.
 func New(c Config) (*Speaker, error) {
 	if err := c.check(); err != nil {
 		return nil, err
@@ -286,8 +291,8 @@ const maxSleep = 100 * time.Millisecond
 // would keep this real-time process busy for a second.
 const conflictBatch = 2 * time.Millisecond
 
-// Run owns the VIPs until ctx ends; then it hands them over and returns, after StopTimeout at the latest. The members,
-// the wire and the kernel must live until it has returned. It returns no error: what goes wrong is logged and tried again.
+// Run manages the VIPs until ctx ends. It then hands them over, and returns within StopTimeout. The heartbeats, Wire and Kernel must
+// keep working until then. Run always returns nil, because failures are logged and retried.
 func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.ended)
 	var probes sync.WaitGroup
@@ -351,6 +356,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 // errEnded reports that a command came after the end of Run.
 var errEnded = errors.New("the VIP speaker has stopped")
 
+// runInLoop runs a function in the goroutine of Run, and returns its error.
 func (s *Speaker) order(ctx context.Context, do func(now time.Time) error) error {
 	c := command{do, make(chan error, 1)}
 	select {
@@ -379,8 +385,8 @@ func (s *Speaker) Move(ctx context.Context, vip string, to election.Host) error 
 	return s.order(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
 }
 
-// Release gives a VIP up, to another host if one can serve it, else to nobody. This host is not a candidate for it until
-// Undrain, a Move to it, or the next start.
+// Release gives a VIP up, even if no other host can take it. This host does not take it again until Undrain, a Move to this host, or a
+// restart.
 func (s *Speaker) Release(ctx context.Context, vip string) error {
 	return s.order(ctx, func(time.Time) error { return s.machine.release(vip) })
 }
@@ -393,7 +399,7 @@ func (s *Speaker) Status() Status {
 	return Status{Host: s.config.Host}
 }
 
-// saturating adds one and stays at the end of the range: a term never wraps around.
+// nextTerm increments a term without wrapping around.
 func saturating(term uint32) uint32 {
 	if term == math.MaxUint32 {
 		return term

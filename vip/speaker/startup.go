@@ -8,7 +8,8 @@ import (
 	"headgate/vip/election"
 )
 
-// begin reads the addresses that the previous run left.
+// start initializes the state machine. It notes which virtual IPs (VIPs) the previous process has left in the kernel, so that this
+// process can adopt them without an interruption.
 func (m *machine) begin(now time.Time) {
 	m.started = now
 	m.stepped = now
@@ -29,9 +30,11 @@ func (m *machine) begin(now time.Time) {
 	}
 }
 
-// beginWait begins the start-up wait. Nothing is claimed until every expected member is ready, or the time is up. So hosts that start together have
-// one owner from the beginning. The wait differs by host, so that of two hosts that cannot hear each other, the second gets an answer to its
-// probe.
+// beginStartupWait starts a period in which this host takes no VIP. It ends when all other expected hosts (members) are ready, or
+// after a timeout. That way, hosts that start together agree on the owner from the beginning.
+//
+// The timeout has a per-host jitter. If two hosts get no heartbeats from each other, one takes the VIP first, and the other then finds
+// the address in use.
 func (m *machine) beginWait(now time.Time) {
 	const spread = 150 // ms
 	m.settled = false
@@ -43,7 +46,7 @@ func (m *machine) beginWait(now time.Time) {
 	}
 }
 
-// settle ends the start-up wait when it is time.
+// endStartupWaitIfDue ends the start-up wait once the proxy's health is known and all members are ready, or their timeouts have passed.
 func (m *machine) settle(now time.Time) {
 	if m.settled {
 		return
@@ -68,6 +71,8 @@ func (m *machine) settle(now time.Time) {
 	}
 }
 
+// chooseInitialState adopts a VIP that is still in the kernel, if no member owns it and this host may keep it. Otherwise this host
+// becomes a backup.
 func (m *machine) settleVIP(u *vipState, now time.Time) {
 	rival, _ := m.strongest(u)
 	if u.held && rival == nil && m.stopping.IsZero() && m.obstacle(u, now) == "" && (m.healthFor(u).Ready || m.nobodyCan(u, now)) {
@@ -77,8 +82,8 @@ func (m *machine) settleVIP(u *vipState, now time.Time) {
 	m.change(u, now, change{to: Backup, reason: Started})
 }
 
-// nobodyCan reports that this host, whose proxy is not ready, may keep what its kernel held: every expected host was
-// heard, and none is ready.
+// isLastResort reports whether this host may adopt a VIP although its proxy is not ready. It may if all expected members are alive,
+// and none of them can serve the VIP either.
 func (m *machine) nobodyCan(u *vipState, now time.Time) bool {
 	alive := 0
 	for _, p := range m.members {
@@ -89,8 +94,9 @@ func (m *machine) nobodyCan(u *vipState, now time.Time) bool {
 	return m.known && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(u.Name, m.candidates(u, now))) == 0
 }
 
-// stall detects that this process did not run for a while. It then processes the queued events before it claims anything. If the addresses
-// have expired meanwhile, it gives up all VIPs.
+// handleStall detects that this process has not run for a while, for example because it was starved of CPU. It then starts a grace
+// period, so that queued events are processed before a VIP is taken. If the addresses have expired in the kernel because they were not
+// refreshed, it gives up all VIPs and repeats the start-up wait.
 func (m *machine) stall(now time.Time) {
 	const slept = maxSleep + 100*time.Millisecond
 	const grace = 100 * time.Millisecond

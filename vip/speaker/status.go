@@ -11,28 +11,29 @@ import (
 	"headgate/vip/served"
 )
 
-// Status is the state of a speaker at one time.
+// Status is a snapshot of the state machine that decides which virtual IPs (VIPs) this host serves. It covers this host, each VIP, and
+// the other hosts of the group (the members).
 type Status struct {
 	Host     election.Host `json:"host"`
 	Time     time.Time     `json:"time"`
-	Ready    bool          `json:"ready"`
-	Health   string        `json:"health"` // why the proxy is not ready, or what it serves
+	Ready    bool          `json:"ready"`  // the proxy can serve
+	Health   string        `json:"health"` // why the proxy is not ready, or which configuration it serves
 	Draining bool          `json:"draining"`
 	Stopping bool          `json:"stopping"`
 	// Grade is the health of this host.
 	Grade grade.Assessment `json:"grade,omitzero"`
 	// Recovering is set for a while after a fault. The host then takes no VIP back from a healthy host.
 	Recovering bool `json:"recovering,omitempty"`
-	// Lowered says why this host gives way to healthier ones. Grade has the same reasons.
+	// Lowered explains why this host hands its VIPs to healthier hosts. It repeats the reasons in Grade as text.
 	Lowered string `json:"lowered,omitempty"`
-	// Lasting reports that no member could take over: the addresses outlive this process for Timing.Lasting.
+	// Lasting is set if no member could take over. The addresses then stay in the kernel for Timing.LongLifetime if this process ends.
 	Lasting bool           `json:"lasting"`
-	Stalls  uint64         `json:"stalls"` // how often this process did not run for longer than a lifetime
+	Stalls  uint64         `json:"stalls"` // how often this process was paused for so long that its addresses expired
 	VIPs    []VIPStatus    `json:"vips"`
 	Members []MemberStatus `json:"peers"`
-	// Recent are the last transitions, the oldest first.
+	// Recent lists the latest state changes of VIPs on this host, oldest first.
 	Recent []Transition `json:"recent"`
-	// OwnerChanges are the last ones among all hosts, the oldest first.
+	// OwnerChanges lists the latest moves of VIPs between any hosts, oldest first.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
 }
 
@@ -41,35 +42,35 @@ type VIPStatus struct {
 	Name      string        `json:"name"`
 	Addresses []string      `json:"addresses"` // with prefix and interface: "192.0.2.10/32 eth0"
 	State     State         `json:"state"`
-	Owner     election.Host `json:"owner"` // as far as this host knows; "" for nobody
-	Term      uint32        `json:"term"`
-	Since     time.Time     `json:"since"`  // of State
-	Reason    Reason        `json:"reason"` // of State
+	Owner     election.Host `json:"owner"`  // as far as this host knows; "" for nobody
+	Term      uint32        `json:"term"`   // a counter that rises with each change of owner
+	Since     time.Time     `json:"since"`  // when State last changed
+	Reason    Reason        `json:"reason"` // why State last changed
 	Priority  uint8         `json:"priority"`
-	Able      bool          `json:"able"`          // apart from the proxy: link up, not released, not refused by the kernel
-	Why       string        `json:"why,omitempty"` // why it is not able
-	Wants     string        `json:"wants"`         // what this host does about it now, for people
-	Successor election.Host `json:"successor"`     // whom it is offered to
-	Occupant  string        `json:"occupant"`      // hardware address that answered a probe, "" for none
-	Conflicts uint64        `json:"conflicts"`     // announcements by others while it was ours
-	Rival     string        `json:"rival"`         // hardware address of the last conflict
-	Manual    bool          `json:"manual"`        // here because the administrator moved it
-	Released  bool          `json:"released"`      // given up because the administrator asked for it
-	Moves     uint64        `json:"becameActive"`  // how often it became active here
-	Views     []View        `json:"views"`         // of each host
+	Able      bool          `json:"able"`          // this host could own the VIP, provided that its proxy is ready
+	Why       string        `json:"why,omitempty"` // why Able is false, such as a link that is down
+	Wants     string        `json:"wants"`         // what this host is doing about the VIP, such as "stands by"
+	Successor election.Host `json:"successor"`     // the host to which this host is handing the VIP
+	Occupant  string        `json:"occupant"`      // the MAC address of a machine that already uses the VIP, or ""
+	Conflicts uint64        `json:"conflicts"`     // how often other machines announced the VIP while this host owned it
+	Rival     string        `json:"rival"`         // the MAC address of the other machine in the last conflict
+	Manual    bool          `json:"manual"`        // the administrator has moved the VIP to this host
+	Released  bool          `json:"released"`      // the administrator has told this host to give the VIP up
+	Moves     uint64        `json:"becameActive"`  // how often this host has taken the VIP
+	Views     []View        `json:"views"`         // one per host, including this host
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
-	// Occupied are the addresses of a group that are left out, because other machines answer for them.
+	// Occupied lists addresses that were assigned to the VIP at run time, but are left out because other machines use them.
 	Occupied []Occupied `json:"occupied,omitempty"`
-	// Mode is empty for ARP and NDP. In the mode ByAll, Owner is this host if it announces the VIP, and otherwise one that does.
+	// Mode is empty for ARP and NDP. With ECMP (ByAll), Owner is any host that announces the VIP, preferably this host.
 	Mode Mode `json:"mode,omitempty"`
-	// Servers are the hosts that have or will get connections of a VIP of BGP.
+	// Servers lists the hosts that have or are about to get connections. It and the following fields are about BGP.
 	Servers []Server `json:"servers,omitempty"`
-	// Excluded is set if the advertisements leave the VIP to other hosts.
+	// Excluded is set if the configured BGP advertisements select only other hosts for the VIP.
 	Excluded bool `json:"excluded,omitempty"`
-	// Unrouted is set if this host would announce the VIP, but has no session that carries it.
+	// Unrouted is set if this host wants to announce the VIP, but has no established BGP session for it.
 	Unrouted bool `json:"unrouted,omitempty"`
-	// Needed is set if this host announces the VIP, and no host that is not drained could.
+	// Needed is set if this host announces the VIP, and every other host is drained or unable to serve it.
 	Needed bool `json:"needed,omitempty"`
 	// Converging is set while routers may still send packets here after a withdrawal.
 	Converging bool `json:"converging,omitempty"`
@@ -81,7 +82,7 @@ type Occupied struct {
 	Hardware string `json:"hardware"`
 }
 
-// View is what a host said last about a VIP.
+// View is the latest information that one host has published about a VIP.
 type View struct {
 	Host     election.Host `json:"host"`
 	Claim    string        `json:"claim"` // "none", "adopting", "probing", "active"
@@ -94,16 +95,17 @@ type View struct {
 type MemberStatus struct {
 	Host     election.Host `json:"host"`
 	Alive    bool          `json:"alive"`
-	Since    time.Time     `json:"since"` // of Alive
+	Since    time.Time     `json:"since"` // when Alive last changed
 	Reason   string        `json:"reason"`
-	Crashed  bool          `json:"crashed"` // its speaker's end is proven
+	Crashed  bool          `json:"crashed"` // its VIP process is known to have ended
 	Ready    bool          `json:"ready"`
 	Draining bool          `json:"draining"`
 	Leaving  bool          `json:"leaving"`
-	Error    string        `json:"error,omitempty"` // its state cannot be read
+	Error    string        `json:"error,omitempty"` // why its messages cannot be decoded
 	// ServesBetter is set if the member has an advantage over this host, such as a newer state.
 	ServesBetter bool `json:"servesBetter,omitempty"`
-	// Grade is the health that the member reports, or down if it is not heard. It is left out for a working member of release 0.3 or older.
+	// Grade is the health that the member reports, or "down" if it sends no heartbeats. It is omitted for a working member that runs
+	// release 0.3 or older.
 	Grade grade.Assessment `json:"grade,omitzero"`
 }
 

@@ -8,14 +8,14 @@ import (
 	"headgate/vip/election"
 )
 
-// State is this host's state for a VIP. The names are those of VRRP.
+// State is the state of a virtual IP (VIP) on this host. The states correspond to those of VRRP.
 type State int
 
 // The states.
 const (
-	Init   State = iota // just started or resumed after a stall; it waits and claims nothing
-	Backup              // another host owns the VIP, or nobody can
-	Active              // the addresses are on and announced
+	Init   State = iota // after a start or a stall, this host waits for the other hosts before it takes the VIP
+	Backup              // this host does not own the VIP
+	Active              // this host has configured and announced the VIP's addresses
 )
 
 // String gives "init", "backup" or "active".
@@ -33,7 +33,7 @@ func (s State) String() string {
 // MarshalText implements encoding.TextMarshaler.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler; what it does not know is Init.
+// UnmarshalText implements encoding.TextUnmarshaler. An unknown name yields Init.
 func (s *State) UnmarshalText(text []byte) error {
 	switch string(text) {
 	case "backup":
@@ -49,31 +49,32 @@ func (s *State) UnmarshalText(text []byte) error {
 // Reason is why a VIP changed its state on this host; logs and metrics carry it.
 type Reason string
 
-// The reasons of becoming Active.
+// These are the reasons for becoming Active. A probe is an ARP or NDP query for the VIP.
 const (
-	Adopted       Reason = "adopted"        // the kernel still held it from the run before
-	Vacant        Reason = "vacant"         // no owner was known, and nobody answered a probe
-	OwnerReleased Reason = "owner-released" // the owner said that it let go
-	OwnerCrashed  Reason = "owner-crashed"  // the owner's speaker is proven to have ended
-	OwnerSilent   Reason = "owner-silent"   // nothing was heard of the owner, and nobody answered a probe
-	OwnerUnready  Reason = "owner-unready"  // the owner offered it, because its proxy cannot serve
-	HandedOver    Reason = "handed-over"    // taken from, or given to, another host as planned
-	Joined        Reason = "joined"         // all healthy hosts announce it, and this is one of them
+	Adopted       Reason = "adopted"        // the previous process had left the VIP in the kernel
+	Vacant        Reason = "vacant"         // no owner was known, and a probe got no response
+	OwnerReleased Reason = "owner-released" // the owner reported that it had given the VIP up
+	OwnerCrashed  Reason = "owner-crashed"  // the owner's VIP process is known to have ended
+	OwnerSilent   Reason = "owner-silent"   // the owner's heartbeats timed out, and a probe got no response
+	OwnerUnready  Reason = "owner-unready"  // the owner's proxy cannot serve
+	HandedOver    Reason = "handed-over"    // a planned move to or from this host
+	Joined        Reason = "joined"         // this host has joined the hosts that announce the VIP for ECMP
 )
 
-// The reasons of becoming Backup or Init; HandedOver is one, too.
+// These reasons, and HandedOver, are the reasons for becoming Backup or Init. The first four after Started resolve a conflict between
+// two owners. The term is a counter that rises with each change of owner, and the rank is a host's position in the election.
 const (
 	Started       Reason = "started"         // the start-up wait has ended
-	HigherTerm    Reason = "higher-term"     // another host owns the VIP with a higher term
-	LowerRank     Reason = "lower-rank"      // another host owns it with the same term, or does not listen, and has the better rank
-	DeafRival     Reason = "deaf-rival"      // another owner with a weaker claim does not hear this host, and did not give way
-	RivalAnswers  Reason = "rival-answers"   // a silent host answers for the VIP, and has the better rank
-	ProxyNotReady Reason = "proxy-not-ready" // the proxy died, hangs, or has no complete revision
+	HigherTerm    Reason = "higher-term"     // the other owner has a higher term
+	LowerRank     Reason = "lower-rank"      // the other owner ranks better, and has the same term or does not give way
+	DeafRival     Reason = "deaf-rival"      // the other owner should give way, but does not receive this host's heartbeats
+	RivalAnswers  Reason = "rival-answers"   // the other owner sends no heartbeats, but responds to probes and ranks better
+	ProxyNotReady Reason = "proxy-not-ready" // the proxy is dead, hangs, or has no complete configuration
 	LinkDown      Reason = "link-down"       // an interface of the VIP is down or gone, or no BGP session carries it
-	KernelRefused Reason = "kernel-refused"  // the kernel did not take the addresses
-	Released      Reason = "released"        // the administrator asked for it
-	Stalled       Reason = "stalled"         // this process did not run for longer than the kernel keeps an address
-	Stopped       Reason = "stopped"         // the speaker ends
+	KernelRefused Reason = "kernel-refused"  // the kernel rejected the addresses
+	Released      Reason = "released"        // the administrator told this host to give the VIP up
+	Stalled       Reason = "stalled"         // this process was paused for so long that the addresses expired
+	Stopped       Reason = "stopped"         // this process is shutting down
 )
 
 // Reasons lists all reasons, for the series of a metric.
@@ -91,16 +92,16 @@ type Transition struct {
 	To       State         `json:"to"`
 	Term     uint32        `json:"term"`
 	Reason   Reason        `json:"reason"`
-	Member   election.Host `json:"peer,omitempty"`   // who it was taken from or left to, when that is known
-	Detail   string        `json:"detail,omitempty"` // for people
+	Member   election.Host `json:"peer,omitempty"`   // the previous or next owner, if known
+	Detail   string        `json:"detail,omitempty"` // a human-readable explanation
 	Priority uint8         `json:"priority"`
 	At       time.Time     `json:"at"`
 }
 
-// recentTransitions is how many a Status reports.
+// maxRecentTransitions limits the length of Status.Recent.
 const recentTransitions = 32
 
-// change is a transition to be made.
+// stateChange describes a transition that has been decided but not made yet.
 type change struct {
 	to     State
 	reason Reason
@@ -108,7 +109,7 @@ type change struct {
 	detail string
 }
 
-// change notes and reports a transition; the kernel follows in reconcile.
+// changeState sets the VIP's new state, and logs and reports the transition. reconcile updates the kernel afterwards.
 func (m *machine) change(u *vipState, now time.Time, c change) {
 	t := Transition{
 		VIP: u.Name, From: u.state, To: c.to, Term: u.highestTerm(), Reason: c.reason, Member: c.member, Detail: c.detail,

@@ -10,69 +10,74 @@ import (
 	"headgate/vip/election"
 )
 
-// vipState is the state of one VIP on this host.
+// vipState is this host's state for one virtual IP (VIP). The comments in this file use these terms:
+//
+//   - The term is a counter that rises with each change of owner.
+//   - An announcement is a gratuitous ARP or NDP packet that directs the VIP's traffic to this host.
+//   - A probe is an ARP or NDP query that shows whether another machine uses the VIP.
+//   - A host is silent if its heartbeats have timed out.
 type vipState struct {
 	VIP
-	interfaces []string // of its addresses, each once
-	texts      []string // its addresses, for people; never changed
-	bare       bool     // all addresses are IPv4 without a prefix: see Link.Mute
-	group      *group   // nil for a VIP of the configuration
+	interfaces []string // the distinct interfaces of the addresses
+	texts      []string // the addresses formatted for Status, which shares the slice
+	bare       bool     // all addresses are IPv4 /32, so they depend on other routes of the interface
+	group      *group   // nil unless the VIP comes from Config.Groups
 	bgp        bgpState
 
 	id     uint32
 	state  State
 	since  time.Time
 	reason Reason
-	term   uint32 // of the own claim while Active, else of the last one
-	heard  uint32 // highest term that any other host reported
-	moves  uint64
-	held   bool // the kernel holds all its addresses from the run before; only while Init
+	term   uint32 // the term with which this host last took the VIP
+	heard  uint32 // the highest term that any other host has reported
+	moves  uint64 // how often this host has taken the VIP
+	held   bool   // the previous process has left all addresses in the kernel; only used in Init
 
-	impeded    bool          // see Config.Impeded
-	lowered    bool          // this host publishes the lowest priority: see lowersPriority
-	outranked  time.Time     // since when a healthier host could serve it; only while Active
-	unsteady   time.Time     // like outranked, but a host that only reads its source more reliably counts too
-	takenAlone bool          // it was taken before any member was heard; only while Active
-	pinnedAt   int           // the level that the administrator accepted by moving it here; only while sticky
-	released   bool          // the administrator does not want it here
-	sticky     bool          // the administrator moved it here; only while Active
+	impeded    bool          // this host cannot fully serve the VIP
+	lowered    bool          // this host publishes the lowest priority, so that it is not offered the VIP
+	outranked  time.Time     // when another host became healthier than this owner; zero if none is
+	unsteady   time.Time     // likewise, but it is enough that only the other host can read configuration updates
+	takenAlone bool          // this host took the VIP before it had heard from any other host
+	pinnedAt   int           // a pinned VIP stays unless this host's health becomes worse than this level
+	released   bool          // the administrator has told this host to give the VIP up
+	sticky     bool          // the administrator has moved the VIP to this host
 	wanted     election.Host // the target of a move that the administrator ordered; only while Active
 	wantedAt   time.Time
-	unready    time.Time // since when the proxy cannot serve this VIP; zero if it can
+	unready    time.Time // when the proxy became unable to serve; zero while it can
 	evacuation evacuation
 
 	drainUntil time.Time // the end of connection draining after a handover
-	sharing    []Holder  // the holders that were last passed to Share
-	shared     bool      // Share has been called
+	sharing    []Holder  // the list that was last passed to Config.Share
+	shared     bool      // Config.Share has been called
 
-	blocked  time.Time // the kernel refused the addresses, so it is not able until then
+	blocked  time.Time // the end of the backoff after the kernel has refused the addresses
 	refusals int
 
-	// Backup
+	// These fields are used in the state Backup.
 	freed     freed
 	freeSince time.Time // zero while somebody owns the VIP
 	probe     probing
 	early     early
 	nextProbe time.Time
-	pause     time.Duration // between probes that were answered
-	occupant  net.HardwareAddr
-	// ownerUnready is since when the owner cannot serve it, and this host could.
+	pause     time.Duration    // the backoff between probes while another machine responds
+	occupant  net.HardwareAddr // the MAC address of that machine
+	// ownerUnreadySince is when this host noticed that it could serve the VIP, while the owner cannot.
 	ownerUnready time.Time
 
-	// Active
+	// These fields are used in the state Active.
 	offer          offer
 	skipped        map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
-	announces      []time.Time                 // due ones, in order
-	contested      time.Time                   // announcements repeat until then, because an old owner's kernel may still answer
+	announces      []time.Time                 // the times of the scheduled announcements, in order
+	contested      time.Time                   // until then, another kernel may respond too, so announcements repeat
 	announced      time.Time
-	defend         time.Time // when to answer a conflict; zero if there is none
-	check          probing   // the probe for other machines that answer for our VIP
-	checkAt        time.Time // zero: nothing to check
-	conflictSince  time.Time // since when another host has a weaker claim to it; zero if none has
+	defend         time.Time // when to respond to a conflicting announcement; zero if there is none
+	check          probing   // checks whether another machine responds for the VIP too
+	checkAt        time.Time // zero if no such probe is scheduled
+	conflictSince  time.Time // when conflictHost, which should give way, was first seen owning the VIP too
 	conflictHost   election.Host
 	conflicts      uint64
-	rival          net.HardwareAddr
-	conflictLogged time.Time // when the last conflict was logged
+	rival          net.HardwareAddr // the other machine in the last conflict
+	conflictLogged time.Time        // when the last conflict was logged
 }
 
 func newVIPState(v VIP) *vipState {
@@ -105,64 +110,66 @@ type offer struct {
 	manual bool
 }
 
-// early is a probe for a VIP whose owner has missed heartbeats. If the owner is then judged silent, the result is already there.
+// earlyProbe is a probe that starts when the owner first misses heartbeats. If the owner becomes silent, the result is already known.
 type early struct {
-	owner election.Host // "": none
+	owner election.Host // "" if there is no early probe
 	began time.Time
-	token uint64 // of the probe while it is under way
-	free  bool   // nobody answered
+	token uint64 // identifies the probe while it runs
+	free  bool   // no other machine has responded
 }
 
-// earlyLasts is how long an early probe is valid: longer than from quiet to silent, and shorter than the owner needs to return.
+// earlyProbeValidity is how long the result of an early probe may be used. It is longer than the time from the first missed heartbeats
+// to their timeout, and shorter than the owner needs to come back.
 const earlyLasts = 500 * time.Millisecond
 
+// runningProbe identifies a probe in progress. The token 0 means that there is none.
 type probing struct {
 	token uint64
 }
 
 // The timing of probes, announcements and handovers.
 const (
-	// claimStep is how much longer each next rank waits before it takes a free VIP.
+	// claimStep staggers takeovers: each candidate for an unowned VIP waits this much longer than the next better candidate.
 	claimStep = 200 * time.Millisecond
-	// claimTimeout is how long another host's probing is waited for.
+	// claimTimeout is how long this host defers to another host that is about to take the VIP.
 	claimTimeout = time.Second
 	// releaseValidFor is how long an owner's report that it gave a VIP up makes a probe unnecessary.
 	releaseValidFor = 2 * time.Second
-	// probePause and maxProbePause bound the time between probes while a silent host's kernel still answers for a VIP.
+	// probePause and maxProbePause bound the time between probes while a silent host's kernel still responds for a VIP.
 	probePause    = 100 * time.Millisecond
 	maxProbePause = 200 * time.Millisecond
-	// maxForeignPause is the same for a machine that is not one of our hosts.
+	// maxForeignPause replaces maxProbePause if the responding machine is not part of the group.
 	maxForeignPause = 5 * time.Second
-	// probeRetry follows a probe that could not be sent.
+	// probeRetry is the delay after a probe that could not be sent.
 	probeRetry = 300 * time.Millisecond
-	// defenceGap is the shortest time between two answers to conflicting announcements.
+	// defenceGap is the minimum time between two responses to conflicting announcements.
 	defenceGap = 100 * time.Millisecond
-	// contestedEvery is how often the winner announces while an old owner's kernel may still answer.
+	// contestedEvery is the interval of announcements while an old owner's kernel may still respond.
 	contestedEvery = time.Second
 	// conflictAnnounceFor is how long an owner repeats its announcements after a silent host announced the VIP, too.
 	conflictAnnounceFor = 5 * time.Second
-	// checkGap is the shortest time between two probes for other machines that answer.
+	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	checkGap = 500 * time.Millisecond
-	// conflictTimeout is how long an owner waits for one with a weaker claim to give way. After that it assumes that it is not heard, and rank
-	// decides.
+	// conflictTimeout is how long an owner waits for a second owner with a lower term to give way. After that, it assumes that its own
+	// heartbeats are being lost, and gives way if the other owner ranks better in the election.
 	conflictTimeout = time.Second
-	// unheardTimeout is the same if we have the better rank, and our announcements have not made the other owner give way.
+	// unheardTimeout is when an owner gives way in such a conflict even though it ranks better.
 	unheardTimeout = 3 * time.Second
-	// evacuationTimeout is how long a VIP whose proxy cannot serve waits for a host that can.
+	// evacuationTimeout is how long an owner whose proxy has failed waits for a successor to take the VIP.
 	evacuationTimeout = 100 * time.Millisecond
-	// commonStallGrace is added to that if all proxies were silent and another one is back first.
+	// commonStallGrace delays that handover if the proxies of all hosts were unresponsive, and another has recovered first.
 	commonStallGrace = 200 * time.Millisecond
 	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the delay of a
 	// message.
 	ownerOfferTimeout = 600 * time.Millisecond
-	// refreshAnnounce is how often an owner announces for switches that forget.
+	// refreshAnnounce is the interval of routine announcements, which keep the tables of switches from expiring.
 	refreshAnnounce = 30 * time.Second
-	// kernelMargin is how much longer than asked for the kernel keeps an address (measured: up to 0.3 s).
+	// kernelMargin allows for the kernel keeping an address beyond its lifetime (measured: up to 0.3 s).
 	kernelMargin = 400 * time.Millisecond
-	// refusalPause follows a refusal of the kernel, doubling with each up to maxRefusalPause.
+	// refusalPause is the first backoff after the kernel has refused an address. It doubles up to maxRefusalPause.
 	refusalPause    = time.Second
 	maxRefusalPause = 30 * time.Second
-	// skipPause is how long a successor that did not take over is passed over.
+	// skipPause is how long a host gets no further offer after it has ignored one.
 	skipPause = 10 * time.Second
 	// requestLasts is how long a request for a move is published.
 	requestLasts = 2 * time.Second
@@ -172,8 +179,8 @@ const (
 	healthTimeout = 2 * time.Second
 )
 
-// announceAfter is the schedule of a new owner's announcements. They repeat, because a frame may be lost, or a neighbour may be within its
-// locktime of 1 s.
+// announceSchedule returns the delays of a new owner's announcements. They are repeated because a frame may be lost, and because a
+// neighbour may ignore updates to an ARP entry that is less than 1 s old (the sysctl locktime).
 func announceAfter() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
@@ -188,18 +195,17 @@ func (u *vipState) priority() uint8 {
 	return u.Priority
 }
 
-// highestTerm is the highest term that is known.
 func (u *vipState) highestTerm() uint32 { return max(u.term, u.heard) }
 
-// onLink reports that this host answers ARP and NDP for the VIP.
+// isActiveOnLink reports whether this host responds to ARP and NDP for the VIP.
 func (u *vipState) onLink() bool { return u.state == Active && !u.Mode.BGP() }
 
 func (u *vipState) has(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
-// scheduleAnnounces restarts the series of announcements. contest is how long the old owner's kernel may still answer, or 0; the series lasts
-// beyond that.
+// scheduleAnnounces restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
+// Announcements repeat during that time, and a final announcement follows it.
 func (u *vipState) scheduleAnnounces(now time.Time, contest time.Duration) {
 	u.announces = u.announces[:0]
 	for _, after := range announceAfter() {
@@ -217,7 +223,7 @@ func (u *vipState) contest(now time.Time, d time.Duration) {
 	}
 }
 
-// announceDue reports whether to announce now, and takes what was due off the list.
+// announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
 func (u *vipState) announceDue(now time.Time) bool {
 	due := !u.defend.IsZero() && !now.Before(u.defend) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
@@ -257,7 +263,7 @@ func (u *vipState) want(to election.Host, now time.Time) {
 	delete(u.skipped, to)
 }
 
-// reset resets the state of owning and claiming.
+// reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
 func (u *vipState) reset() {
 	u.sticky = false
 	u.outranked = time.Time{}
