@@ -9,6 +9,8 @@ import (
 
 func utf16LE(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 
+// Whatever the encoding, line endings or separators, every document of a file must either be read or cause a fault. In the expected
+// strings, "@f:18" means that the object starts at line 18 of the file "f".
 func TestNoDocumentIsDropped(t *testing.T) {
 	a, b := ingress("a", "a.test"), ingress("b", "b.test")
 	both := a + "---\n" + b
@@ -51,6 +53,8 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	}
 }
 
+// Error messages must never leak the values of a Secret. In these invalid manifests, S stands for the password "hunter2", § for a
+// secret character, and 737373 is a numeric secret.
 func TestMessagesQuoteNoValue(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
 	var texts []string
@@ -64,6 +68,7 @@ func TestMessagesQuoteNoValue(t *testing.T) {
 	texts = append(texts, head+"data: {password: S!}", head+"stringData: S", head+"immutable: S", "S",
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: db, creationTimestamp: S}", "apiVersion: v1\nkind: Secret\nmetadata: {name: db, S}",
 		`{"kind": "Secret", "data": {"a": §}}`, `{"kind": "Secret", "data": {"a": "\§"}}`, `{"kind": "Secret", "data": {"a": "b"§}}`)
+	// The first pair protects the word "Secret" from being replaced.
 	plant := strings.NewReplacer("Secret", "Secret", "S", "hunter2", "§", "^")
 	for _, text := range texts {
 		text = plant.Replace(text)
@@ -81,6 +86,7 @@ func TestMessagesQuoteNoValue(t *testing.T) {
 		"fault f:5: this is not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes")
 }
 
+// The size limits must apply to the expanded YAML, and must reject it without allocating that much memory.
 func TestLimitsCountAfterAliases(t *testing.T) {
 	configMap := func(size, aliases int) string {
 		text := "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: &a " + strings.Repeat("x", size) + "\n"

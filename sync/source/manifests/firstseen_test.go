@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+// A manifest without a creationTimestamp counts as created when it was first seen. That time must survive a restart and a quick move
+// to another file, but not a longer absence. The fixture's clock starts at noon.
 func TestFirstSeenTimes(t *testing.T) {
 	state := t.TempDir()
 	d := newDesk(t, Config{StateDir: state})
@@ -29,6 +31,7 @@ func TestFirstSeenTimes(t *testing.T) {
 		t.Errorf("after a restart: a %v, b %v", a, b)
 	}
 
+	// move deletes the Ingress's file, recreates it under another name after a delay, and returns the Ingress's creation time.
 	move := func(from, to string, away time.Duration) time.Time {
 		t.Helper()
 		if err := os.Remove(filepath.Join(d.folder, from)); err != nil {
@@ -44,18 +47,18 @@ func TestFirstSeenTimes(t *testing.T) {
 		t.Errorf("moved to another file in half a minute: %v", got)
 	}
 	if got := move("c.yaml", "a.yaml", 2*grace); !got.Equal(again.now) {
-		t.Errorf("an object that was away is a new one: %v", got)
+		t.Errorf("after a long absence the object must count as new, got %v", got)
 	}
 
 	if err := os.WriteFile(filepath.Join(state, firstSeenFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := loadFirstSeen(state); err == nil || !strings.Contains(err.Error(), firstSeenFile) {
-		t.Errorf("a broken file of times must be told, got %v", err)
+		t.Errorf("a damaged first-seen file must cause an error, got %v", err)
 	}
 }
 
-// A file of times that cannot be used must not keep anything from being served.
+// A damaged first-seen file must be renamed and replaced, and must not stop the manifests from being served.
 func TestABrokenFileOfTimesIsSetAside(t *testing.T) {
 	for _, text := range []string{"", "{", "null", `{"version": 2}`, `{"version": 1, "objects": [{"seen": "yesterday"}]}`} {
 		t.Run(text, func(t *testing.T) {

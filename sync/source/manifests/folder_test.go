@@ -9,28 +9,31 @@ import (
 	"time"
 )
 
+// These tests write manifests into a temporary folder and scan it synchronously. Snapshots are compared as text, with a line for each
+// object, such as "Service default/web @a.yaml:1", and a line for each fault or warning.
+
 func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	d := newDesk(t, Config{})
 	d.write("a.yaml", service)
 	if _, complete := d.source.Snapshot(); complete {
-		t.Error("before the first look the snapshot must not count as complete")
+		t.Error("before the first scan the snapshot must not count as complete")
 	}
 	d.scan()
 	if !d.changed() {
-		t.Error("the first look is a change")
+		t.Error("the first scan must signal a change")
 	}
 	s := d.scan()
 	d.write("a.yaml", service)
 	if d.scan() != s || d.changed() {
-		t.Error("the same content again is no change")
+		t.Error("rewriting the same content must not signal a change")
 	}
 	d.write("a.yaml", service+"\n# a comment\n")
 	if d.scan() != s || d.changed() {
-		t.Error("a comment is no change")
+		t.Error("adding a comment must not signal a change")
 	}
 	d.write("b.yaml", ingress("a", "a.test"))
 	if next := d.scan(); next == s || !d.changed() || next.Services[0] != s.Services[0] {
-		t.Error("a new file is a change, and what was there keeps its pointer")
+		t.Error("a new file must signal a change, and existing objects must keep their pointers")
 	}
 }
 
@@ -60,16 +63,17 @@ func TestFilesThatAreNearlyNamedLikeManifestsAreReported(t *testing.T) {
 	expect(t, d.scan(), "warning a.YAML"+advice, "warning b.yaml.txt"+advice)
 }
 
-// A folder that is missing, from the start or later, is told in the log and costs health; it comes back by itself.
+// A missing folder makes the source unhealthy and is logged once. The source recovers by itself when the folder appears.
 func TestHealth(t *testing.T) {
 	var log strings.Builder
 	folder := filepath.Join(t.TempDir(), "site")
 	other := t.TempDir()
 	d := newDesk(t, Config{Folders: []string{folder, other}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	if h := d.source.Health(); !h.Healthy || h.Since.IsZero() {
-		t.Errorf("before the first look: %+v", h)
+		t.Errorf("before the first scan: %+v", h)
 	}
 	gone := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
+	// scanAndExpect scans once, checks the resulting Health and the new log lines, and advances the clock by a minute.
 	look := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
 		t.Helper()
 		log.Reset()
@@ -111,7 +115,7 @@ func TestHealth(t *testing.T) {
 	away := d.now
 	look("vanished", false, away, gone+"; what it last held is still served", "level=WARN")
 	if s, complete := d.source.Snapshot(); !complete || len(s.Services) != 1 {
-		t.Errorf("of a folder that vanished: %v, complete %t", show(s), complete)
+		t.Errorf("the objects of a vanished folder must stay: %v, complete %t", show(s), complete)
 	}
 	must(os.Rename(folder+".away", folder))
 	look("back", true, d.now, "", "level=INFO")

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// FuzzFirstSeen: any file of first-seen times is read or refused, and what was read is read again after a save.
+// FuzzFirstSeen fuzzes the file that records when each manifest was first seen. Loading must never panic. If a file loads, an object's
+// time must stay the same after saving and loading again.
 func FuzzFirstSeen(f *testing.F) {
 	f.Add([]byte(`{"version":1,"objects":[{"kind":"Ingress","namespace":"a","name":"b","seen":"2026-01-02T03:04:05Z"}]}`))
 	f.Add([]byte(`{"version":2}`))

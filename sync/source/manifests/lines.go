@@ -8,7 +8,9 @@ import (
 	yaml "go.yaml.in/yaml/v3"
 )
 
-// item is the document at a place inside this one.
+// This file finds the line of a field in a manifest's YAML tree, so that error messages can point to it.
+
+// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON.
 func (d document) item(i int, raw []byte) document {
 	inner := document{line: d.line, json: raw, base: d.base, salvaged: d.salvaged, text: d.text}
 	if list := child(d.node, "items"); list != nil && list.Kind == yaml.SequenceNode && i < len(list.Content) {
@@ -18,9 +20,11 @@ func (d document) item(i int, raw []byte) document {
 	return inner
 }
 
+// pathStep matches one step of a field path: a name, or an index or key in brackets.
 var pathStep = regexp.MustCompile(`[^.\[\]]+|\[[^\[\]]+\]`)
 
-// lineOf finds the line of a field such as "spec.rules[0].host" or "metadata.annotations[a.io/b]", or of its nearest ancestor that is there.
+// lineOf returns the line of a field such as "spec.rules[0].host" or "metadata.annotations[a.io/b]". If the field is missing, it
+// returns the line of its nearest existing ancestor.
 func (d document) lineOf(field string) int {
 	line := d.line
 	node := d.node
@@ -45,8 +49,8 @@ func (d document) lineOf(field string) int {
 	return line
 }
 
-// lineOfKind finds the first value at a path without indices ("spec.ports.port") whose kind is the one that
-// encoding/json complains about ("string", "number 70000", "bool", "object", "array").
+// lineOfTypeError locates a type error from encoding/json. Such an error has a path without list indexes, such as "spec.ports.port",
+// and the offending JSON type, such as "string" or "number 70000". The result is the line of the first value that fits both.
 func (d document) lineOfKind(field, kind string) int {
 	kind, _, _ = strings.Cut(kind, " ")
 	if found := search(d.node, strings.Split(field, "."), kind); found != nil {
@@ -55,6 +59,7 @@ func (d document) lineOfKind(field, kind string) int {
 	return d.lineOf(field)
 }
 
+// findValueOfType returns the first node at path that has the given JSON type, trying every element of any list on the way.
 func search(node *yaml.Node, path []string, kind string) *yaml.Node {
 	if node == nil {
 		return nil
@@ -100,6 +105,7 @@ func child(node *yaml.Node, key string) *yaml.Node {
 	return value
 }
 
+// mappingEntry returns the key node and the value node of a key in a YAML mapping, or nil for both.
 func entry(node *yaml.Node, key string) (*yaml.Node, *yaml.Node) {
 	if node != nil && node.Kind == yaml.AliasNode {
 		node = node.Alias

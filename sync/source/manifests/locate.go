@@ -1,14 +1,14 @@
 package manifests
 
-// Lines finds the fields of the objects of one text.
+// Lines maps the fields of the objects in a manifest file to line numbers, so that messages can point to them.
 type Lines struct {
-	byLine map[int]document // by the line in the Origin of its object
+	byLine map[int]document // keyed by the line on which each object starts
 }
 
-// LinesOf indexes a text. What does not parse is left out.
+// LinesOf indexes the content of a manifest file, including the items of Lists. Content that cannot be parsed is left out.
 func LinesOf(name string, content []byte) Lines {
 	l := Lines{map[int]document{}}
-	list, _ := documents(name, content) // Parse reports the error
+	list, _ := documents(name, content) // Syntax errors are reported separately, by Parse.
 	for _, d := range list {
 		l.byLine[d.line] = d
 		if items := child(d.node, "items"); items != nil {
@@ -21,7 +21,8 @@ func LinesOf(name string, content []byte) Lines {
 	return l
 }
 
-// Of gives the line of a field of the object that begins in line first, or of its nearest ancestor that is written.
+// Of returns the line of a field, such as "spec.rules[0].host", in the object that starts at objectLine. If the field is missing, it
+// returns the line of its nearest existing ancestor.
 func (l Lines) Of(first int, field string) int {
 	if d, found := l.byLine[first]; found {
 		return d.lineOf(field)

@@ -18,41 +18,42 @@ import (
 	"headgate/internal/textfile"
 )
 
-// identity names an object over all files.
+// objectID identifies an object across all manifest files.
 type identity struct {
 	kind string
 	key  snapshot.Key
 }
 
-// object is one good object.
+// object is a valid object from a manifest file.
 type object struct {
 	id    identity
 	value snapshot.Object
 	sum   checksum
-	// duplicate is what asDraftOf has returned.
+	// duplicate caches the result of asDraftOf, which is used if the object is defined twice.
 	duplicate *draft
 }
 
-// checksum is equal for equal values.
+// checksum shows whether an object's content or position in its file has changed.
 type checksum struct {
 	line    int
 	content [sha256.Size]byte
 }
 
-// reading is the result of parsing one version of a file.
+// parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
+// best-effort reading that lets its access control fail closed.
 type reading struct {
 	parsed
-	broken   bool       // it is not YAML, so it says nothing about any object
-	failed   []identity // objects that are there, but not good
-	nameless bool       // it has an object without a readable name
+	broken   bool       // the file has a syntax error, so none of its objects is used
+	failed   []identity // the objects that are present but invalid
+	nameless bool       // some object has no readable name
 	kindless []string   // the names of objects whose kind or apiVersion is missing or wrong
-	texts    []text     // of its good objects
-	unserved []*object  // those that would be good, if the file were not broken
-	// namespace is that of objects that name none; "" means default.
+	texts    []text     // the JSON of the valid objects
+	unserved []*object  // the valid objects of a broken file
+	// namespace is used for objects without a namespace. "" means "default".
 	namespace string
 }
 
-// parse reads the content of a file whose name in messages is name.
+// parse parses the content of a manifest file. name is the file's name in messages.
 func parse(name string, content []byte) *reading { return parseIn("", name, content) }
 
 func parseIn(namespace, name string, content []byte) *reading {
@@ -76,7 +77,8 @@ func parseIn(namespace, name string, content []byte) *reading {
 
 func at(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
-// over applies the reading to the file's previous result. Unchanged objects keep their pointers, and broken ones their last good versions.
+// mergeWith combines the result with the file's previous result. Unchanged objects keep their pointers, and invalid objects keep their
+// last good versions.
 func (r *reading) over(before parsed) parsed {
 	if r.broken {
 		for i := range r.faults {
@@ -118,13 +120,13 @@ func (r *reading) over(before parsed) parsed {
 	return r.parsed
 }
 
-// mayStillHave reports whether an object may be among the documents that could not be read. If not, and it is not among the good
-// ones either, it has been deleted from the file.
+// mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
+// ruled out.
 func (r *reading) mayStillHave(id identity) bool {
 	return r.broken || r.nameless || slices.Contains(r.failed, id) || slices.Contains(r.kindless, id.key.Name)
 }
 
-// noteUnknownKind records a document with a missing or wrong kind or apiVersion. It may be any object of its name.
+// noteUnknownKind records a document with a missing or wrong kind or apiVersion. It could be any object with the same name.
 func (r *reading) noteUnknownKind(d document, h header) {
 	if h.Metadata.Name == "" || itemsOf(d) != nil {
 		r.nameless = true
@@ -133,7 +135,7 @@ func (r *reading) noteUnknownKind(d document, h header) {
 	r.kindless = append(r.kindless, strings.ToLower(h.Metadata.Name))
 }
 
-// header is what every object begins with. In the items of a typed list (kind: IngressList) it may be left out.
+// header holds the fields that identify an object. The items of a typed list, such as an IngressList, may omit apiVersion and kind.
 type header struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -143,7 +145,7 @@ type header struct {
 	} `json:"metadata"`
 }
 
-// document takes one document in; outer fills in what the item of a list leaves out.
+// addDocument parses one document into the result. For an item of a typed list, outer supplies the default apiVersion and kind.
 func (r *reading) document(name string, d document, outer header) {
 	var h header
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
@@ -183,7 +185,7 @@ func (r *reading) document(name string, d document, outer header) {
 	}
 }
 
-// named writes into the item of a typed list what it is.
+// withTypeMeta adds apiVersion and kind to the JSON of a list item.
 func named(raw []byte, h header) []byte {
 	fields := map[string]any{}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &fields); err != nil {
@@ -197,8 +199,8 @@ func named(raw []byte, h header) []byte {
 	return whole
 }
 
-// wrongHeader says why a document has no header that can be read. The usual reason is a name such as off or 123, which
-// YAML reads as a boolean or a number.
+// wrongHeader explains why a document's header cannot be decoded. The usual cause is a name such as off or 123, which YAML reads as a
+// boolean or a number.
 func wrongHeader(raw []byte, err error) finding {
 	if !bytes.HasPrefix(bytes.TrimSpace(raw), []byte("{")) {
 		return finding{"", "this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"}
@@ -259,7 +261,7 @@ func (r *reading) object(name string, d document, h header, k *kind) {
 	}
 	o := &object{id: id, value: value, sum: sum(d)}
 	m := o.meta()
-	// These belong to a cluster: with a UID, for example, somebody would write Events.
+	// Clear the UID and resourceVersion, which only make sense in a cluster. A UID would, for example, cause Events to be written.
 	m.Key, m.UID, m.ResourceVersion, m.Origin = id.key, "", "", at(name, d.line)
 	if slice, ok := value.(*snapshot.EndpointSlice); ok {
 		slice.Service.Namespace = id.key.Namespace // the namespace may have been left out of the manifest
@@ -275,9 +277,11 @@ type finding struct {
 	field, text string
 }
 
-// typed says that a finding's field has no indices and its value is of the wrong kind.
+// typeErrorSeparator marks a finding as a type error. Its field is then a path without list indexes, this separator, and the offending
+// JSON type.
 const typed = "\x00"
 
+// addFault records a finding as a fault, with the line of its field.
 func (r *reading) fault(name string, d document, id identity, f finding) {
 	line := d.line
 	text := f.text
@@ -289,7 +293,8 @@ func (r *reading) fault(name string, d document, id identity, f finding) {
 		line = d.lineOf(field)
 	}
 	if id.kind == "Secret" && text == noSuchField {
-		field, text = "", "this line has a field that a Secret does not have: correct its spelling (capitals count) or its indentation" // it may be a piece of a value
+		// Do not print the unknown field's name, because it could be part of a secret value.
+		field, text = "", "this line has a field that a Secret does not have: correct its spelling (capitals count) or its indentation"
 	}
 	if field != "" {
 		text = field + ": " + text
@@ -321,7 +326,7 @@ func strict(raw []byte, into any) []finding {
 	return findings
 }
 
-// lenient ignores unknown fields: of a custom resource, only those that are read are known.
+// decodeLenient ignores unknown fields. It is for custom resources, whose Go types have only the fields that headgate uses.
 func lenient(raw []byte, into any) []finding {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, into); err != nil {
 		return []finding{wrongType(err)}
@@ -337,7 +342,7 @@ func wrongType(err error) finding {
 		return finding{"", textfile.ValueError(err)}
 	}
 	want := jsonName(mismatch.Type)
-	// The library names inlined Go structs on the way, too.
+	// The decoder includes the names of embedded Go structs in the path. Remove them.
 	mismatch.Field = goStep.ReplaceAllString(mismatch.Field, "")
 	if strings.HasPrefix(mismatch.Value, "number ") {
 		return finding{mismatch.Field + typed + mismatch.Value, "the number does not fit: write " + want}
@@ -345,7 +350,7 @@ func wrongType(err error) finding {
 	return finding{mismatch.Field + typed + mismatch.Value, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
 }
 
-// jsonName says what to write for a Go type.
+// describeType describes the value that a Go type expects, for an error message.
 func jsonName(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Bool:
@@ -370,7 +375,7 @@ func (o *object) duplicateOf(origin string) snapshot.Fault {
 	}
 }
 
-// same compares by pointer: what did not change has kept its own.
+// sameSnapshot reports whether two snapshots are equal. It compares objects by pointer, because unchanged objects keep their pointers.
 func same(a, b *snapshot.Snapshot) bool {
 	equal := slices.Equal(a.Faults, b.Faults)
 	for _, k := range snapshot.Kinds() {

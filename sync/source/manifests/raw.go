@@ -11,20 +11,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Raw is an object of any kind, also one that headgate does not serve.
+// Raw is an unvalidated object from a manifest file. It may have any kind, even one that headgate does not support.
 type Raw struct {
 	APIVersion, Kind string
 	// Key is as written: the namespace may be missing.
 	Key    snapshot.Key
-	Origin string
+	Origin string // "file:line"
 	JSON   []byte
 
 	file     string
 	document document
 }
 
-// Split returns the objects of a text, with the items of lists in place of the lists. Documents that name no kind, such as the
-// values of a chart, are left out. A text with a syntax error gives only a Fault.
+// Split returns the objects in a YAML or JSON file, with Lists expanded into their items. Documents without a kind, such as Helm
+// values, are skipped. For a syntax error, it returns only a Fault.
 func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 	all, err := documents(name, content)
 	if syntax := (*syntaxError)(nil); errors.As(err, &syntax) {
@@ -37,9 +37,11 @@ func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 	return objects, nil
 }
 
+// appendRaw appends a document, or the items of a List. outer supplies the apiVersion and kind that the items of a typed list, such as
+// an IngressList, may omit.
 func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	var h header
-	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // it keeps what it can read, and Read reports the rest
+	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // A partial header is enough here; Read reports the error.
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
 		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
 		h.Kind = cmp.Or(h.Kind, outer.Kind)
@@ -67,8 +69,8 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	return objects
 }
 
-// Read checks the object as in a folder of manifests, under the name and namespace of Key. The result is nil for an object with
-// a mistake, and for a kind that headgate does not read.
+// Read decodes and validates the object, using the name and namespace in Key. It returns nil and faults for an invalid object, and nil
+// without faults for an unsupported kind.
 func (o Raw) Read() (snapshot.Object, []snapshot.Fault) {
 	k, why := kindOf(o.APIVersion, o.Kind)
 	if why != "" {

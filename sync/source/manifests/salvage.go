@@ -18,15 +18,18 @@ import (
 	"headgate/internal/textfile"
 )
 
+// This file repairs YAML syntax errors heuristically. A repaired document is never served. It only reveals which access checks the author
+// asked for, so that the affected paths can reject requests until the file is fixed.
+
 const (
-	maxRepairs = 32 // of one document
-	// salvageRoom bounds the work on one file: the parser takes about a second for it.
+	maxRepairs = 32 // edits per document
+	// maxSalvageBytes limits the total bytes that are parsed to repair one file. Parsing that much takes about a second.
 	salvageRoom = 8 << 20
-	// parseCost is what a parse costs beside its text, counted in bytes.
+	// parseCost is the fixed overhead that each parse is charged, in bytes.
 	parseCost = 256
 )
 
-// salvage guesses what a part that does not parse was meant to say, so that the checks it asks for are known.
+// salvage returns best-effort documents for text with a syntax error. A document has no JSON if its repair fails.
 func (y *yamlReader) salvage(whole part) []document {
 	var list []document
 	for _, p := range splitUnmarked(whole) {
@@ -42,7 +45,7 @@ func (y *yamlReader) salvage(whole part) []document {
 	return list
 }
 
-// objectStart returns the beginning of a line that only the start of an object has, and only once; or "".
+// objectStart returns the prefix of a line that occurs once at the top level of each object, such as "kind:", or "".
 func objectStart(line []byte) string {
 	for _, start := range []string{"apiVersion:", "kind:", "{"} {
 		if bytes.HasPrefix(line, []byte(start)) {
@@ -52,7 +55,7 @@ func objectStart(line []byte) string {
 	return ""
 }
 
-// splitUnmarked cuts between objects that lack a marker, as after `cat a b`.
+// splitUnmarked separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
 func splitUnmarked(whole part) []part {
 	parts := []part{{before: whole.before}}
 	seen := map[string]bool{}
@@ -72,7 +75,7 @@ func splitUnmarked(whole part) []part {
 	return parts
 }
 
-// lenientJSON converts a tree whose aliases were admitted, or returns nil.
+// lenientJSON converts a YAML tree to JSON, or returns nil. The size of its alias expansion must already have been checked.
 func lenientJSON(root *yaml.Node) []byte {
 	loosen(root)
 	text, err := yaml.Marshal(root)
@@ -85,8 +88,8 @@ func lenientJSON(root *yaml.Node) []byte {
 	return text
 }
 
-// loosen removes from a tree what JSON cannot hold: tags, and keys that are not text. Of a key that is repeated, mappings and lists
-// are joined; of other values the last one counts.
+// makeJSONCompatible removes tags, comments, and keys that are null or not scalars. If a key is repeated, its mappings or lists are
+// merged; for other values the last one wins.
 func loosen(node *yaml.Node) {
 	if node.Style&yaml.TaggedStyle != 0 {
 		node.Tag = ""
@@ -117,20 +120,21 @@ func loosen(node *yaml.Node) {
 	}
 }
 
-// attempt is the lines of a document under repair, without their ends.
+// repairLines holds the lines of a document under repair, without line endings.
 type attempt []string
 
 func (d attempt) bytes() []byte { return []byte(strings.Join(d, "\n")) }
 
-// noMistake is the place of the first mistake in an attempt that parses.
+// noMistake is the result of firstMistake for a document that parses.
 const noMistake = math.MaxInt
 
-// repair changes one line after the other, each time so that the parser gets as far as possible. It returns nil if that does not help.
+// repair edits one line at a time, always choosing the edit that lets the parser get furthest. It returns nil if the text still does
+// not parse.
 func (y *yamlReader) repair(text []byte) []byte {
 	if len(text) > min(maxObjectBytes, y.salvageRoom) {
 		return nil
 	}
-	if looksLikeJSON(text) { // it may have been cut off
+	if looksLikeJSON(text) { // The JSON may be truncated, so close its open brackets.
 		text = slices.Concat(bytes.TrimRight(text, ", \n"), []byte(closers(string(text))))
 	}
 	d := newAttempt(text)
@@ -147,7 +151,8 @@ func (y *yamlReader) repair(text []byte) []byte {
 	return d.bytes()
 }
 
-// bestEdit drops the line of the mistake if no other edit gets beyond it.
+// bestEdit applies the single-line edit that moves the first error furthest down, and returns the new error line. If no edit helps, it
+// blanks the line with the error.
 func (y *yamlReader) bestEdit(d attempt, at int) (attempt, int) {
 	with := func(i int, line string) attempt {
 		next := slices.Clone(d)
@@ -175,12 +180,13 @@ func (y *yamlReader) bestEdit(d attempt, at int) (attempt, int) {
 	return best, furthest
 }
 
-// unread is a target of decoding that builds nothing, and so resolves no alias.
+// discardYAML is a decoding target that builds no value, and so never expands an alias.
 type unread struct{}
 
 func (unread) UnmarshalYAML(func(any) error) error { return nil }
 
-// firstMistake returns the index of a line. Version 2 of the library names the line of the mistake, version 3 the start of its mapping.
+// firstMistake returns the index of the line with the first syntax error. It uses version 2 of the YAML library, because version 3
+// reports the start of the enclosing mapping instead.
 func (y *yamlReader) firstMistake(d attempt) int {
 	text := d.bytes()
 	y.salvageRoom -= len(text) + parseCost
@@ -195,14 +201,14 @@ func (y *yamlReader) firstMistake(d attempt) int {
 	}
 }
 
-// debris matches a terminal's colors, and lines that hold nothing but an action of a Helm template.
+// debris matches ANSI color codes, and lines that contain only a Helm template action.
 var debris = regexp.MustCompile(`(?m)\x1b\[[0-9;]*m|^[ \t]*\{\{.*\}\}[ \t]*$`)
 
-// newAttempt removes debris and the characters that YAML forbids, and indents with spaces.
+// newRepairLines splits text into lines. It removes debris and characters that YAML forbids, and replaces tab indentation with spaces.
 func newAttempt(text []byte) attempt {
 	printable := strings.Map(func(r rune) rune {
 		switch {
-		case r == '\u00a0': // pasted from a web page
+		case r == '\u00a0': // a non-breaking space, as pasted from a web page
 			return ' '
 		case unicode.IsPrint(r) || r == '\n' || r == '\t':
 			return r
@@ -228,7 +234,8 @@ func indentOf(line string) int { return len(line) - len(strings.TrimLeft(line, "
 // keyIndent is the column of a line's key, which may follow the dash of a list.
 func keyIndent(line string) int { return len(line) - len(strings.TrimLeft(line, " \t-")) }
 
-// indented limits the depth, because a line that is too deep would pass its size on to each line after it.
+// indented returns the line with a new indentation. The depth is capped, because indentation is copied from line to line, and a huge
+// one would multiply the document's size.
 func indented(line string, indent int) string {
 	const deepest = 64
 	return strings.Repeat(" ", min(max(indent, 0), deepest)) + line[indentOf(line):]
@@ -241,7 +248,7 @@ func isEmpty(line string) bool {
 
 func opensBlock(line string) bool { return strings.HasSuffix(strings.TrimSpace(line), ":") }
 
-// neighbour returns the next line with content, in the direction of step. At the edge it returns the first or the last line.
+// neighbour returns the index of the next (step 1) or previous (step -1) line with content, stopping at the ends of the document.
 func (d attempt) neighbour(i, step int) int {
 	i += step
 	for i > 0 && i < len(d)-1 && isEmpty(d[i]) {
@@ -250,7 +257,7 @@ func (d attempt) neighbour(i, step int) int {
 	return min(max(i, 0), len(d)-1)
 }
 
-// likelyIndent judges by the lines around one.
+// likelyIndent guesses the right indentation of line i from the lines around it.
 func (d attempt) likelyIndent(i int) int {
 	before, after := d[d.neighbour(i, -1)], d[d.neighbour(i, 1)]
 	spaces := !strings.Contains(after[:indentOf(after)], "\t")
@@ -265,7 +272,7 @@ func (d attempt) likelyIndent(i int) int {
 	return keyIndent(before)
 }
 
-// suspects lists the lines that may have caused a mistake which the parser noticed at a line, the likeliest first.
+// suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
 func (d attempt) suspects(at int) []int {
 	var list []int
 	for i := at; i >= 0 && len(list) < 3; i-- {
@@ -273,7 +280,7 @@ func (d attempt) suspects(at int) []int {
 			list = append(list, i)
 		}
 	}
-	// A line that is out of step by one space is likelier to be wrong than the line after it.
+	// A previous line with an odd indentation is more likely to be wrong than the line where the parser stopped.
 	before := d.neighbour(at, -1)
 	if indentOf(d[before])%2 == 1 {
 		return append(list, before, at)
@@ -281,13 +288,13 @@ func (d attempt) suspects(at int) []int {
 	return append(list, at, before, d.neighbour(before, -1))
 }
 
-// closers returns the brackets that a line leaves open.
+// closers returns the brackets that would close all brackets left open in a line.
 func closers(line string) string {
 	var open []byte
 	for _, c := range []byte(line) {
 		switch {
 		case c == '[' || c == '{':
-			open = append(open, c+']'-'[')
+			open = append(open, c+']'-'[') // In ASCII, the same offset turns [ into ] and { into }.
 		case (c == ']' || c == '}') && len(open) > 0:
 			open = open[:len(open)-1]
 		}
@@ -299,13 +306,14 @@ func closers(line string) string {
 var (
 	keyAndValue  = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`)
 	missingColon = regexp.MustCompile(`^([\s-]*[\w./-]+)(?:\s*=\s*|:|\s+|$)([^:]*|.*://.*)$`)
-	lastWord     = regexp.MustCompile(`([\s\]},]*)$`)
+	// lineTail matches trailing spaces, brackets and commas. A missing closing quote is inserted before them.
+	lastWord = regexp.MustCompile(`([\s\]},]*)$`)
 )
 
-// corrections lists what a line may have been meant to be, the likeliest first.
+// corrections returns possible replacements for line i, most likely first.
 func (d attempt) corrections(i int) []string {
 	line := d[i]
-	if strings.HasPrefix(line, ":") { // a command of vi, typed into the text
+	if strings.HasPrefix(line, ":") { // a vi command such as :wq, typed into the file by accident
 		return []string{""}
 	}
 	var list []string

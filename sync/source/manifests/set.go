@@ -11,29 +11,29 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// redacted stands for each value of a Secret. It is not base64, so a Secret that has it cannot be read.
+// redacted replaces each value of a Secret. It is not valid base64, so a redacted Secret cannot be applied again by accident.
 const redacted = "[redacted]"
 
-// Set is what one text of manifests holds, read as a file of a folder would be.
+// Set holds the valid objects and the errors of one manifest file.
 type Set struct {
 	Objects []Object
 	Faults  []snapshot.Fault
-	texts   []text
+	texts   []text // the original JSON of the valid objects
 }
 
-// Object is a good object with the name of its kind.
+// Object is a valid object with the name of its kind.
 type Object struct {
 	Kind string
 	snapshot.Object
 }
 
-// ID gives "Ingress shop/web".
+// ID returns the kind and the key, such as "Ingress shop/web".
 func (o Object) ID() string { return o.Kind + " " + o.Metadata().String() }
 
-// Parse reads a text whose name in origins and messages is name.
+// Parse parses and validates YAML or JSON manifests. name is the file name to use in messages.
 func Parse(name string, content []byte) Set { return ParseIn("", name, content) }
 
-// ParseIn is Parse with another namespace than default for the objects that name none.
+// ParseIn is like Parse, but puts objects without a namespace into the given namespace instead of "default".
 func ParseIn(namespace, name string, content []byte) Set {
 	r := parseIn(namespace, name, content)
 	set := Set{Faults: r.faults, texts: r.texts}
@@ -81,13 +81,13 @@ func (s Set) Redacted() (string, error) {
 	return string(out), nil
 }
 
-// redactSecret drops the annotations as well: kubectl keeps a copy of the data in one.
+// redactSecret hides a Secret's values. It also drops the annotations, because kubectl keeps a copy of the data in one of them.
 func redactSecret(t text) map[string]any {
 	var secret struct {
 		Type             string
 		Data, StringData map[string]any
 	}
-	_ = json.Unmarshal(t.json, &secret) // it was read as a Secret before
+	_ = json.Unmarshal(t.json, &secret) // The JSON has already been validated.
 	data := map[string]string{}
 	for _, values := range []map[string]any{secret.Data, secret.StringData} {
 		for key := range values {
@@ -100,10 +100,10 @@ func redactSecret(t text) map[string]any {
 	}
 }
 
-// redactPeer hides the password of a BGPPeer, and drops its annotations for the same reason.
+// redactPeer hides the password of a MetalLB BGPPeer. It also drops the annotations, which may hold a copy.
 func redactPeer(t text) map[string]any {
 	var peer map[string]any
-	_ = json.Unmarshal(t.json, &peer) // it was read as a BGPPeer before
+	_ = json.Unmarshal(t.json, &peer) // The JSON has already been validated.
 	if spec, _ := peer["spec"].(map[string]any); spec["password"] != nil {
 		spec["password"] = redacted
 	}

@@ -1,21 +1,23 @@
-// Package manifests turns folders of YAML or JSON files into the same snapshot that a cluster would give, and keeps it
-// equal to the folders while they are edited. It decides nothing and defaults only what the API server would. It is run
-// by cmd; the loop reads Snapshot after Changed.
+// Package manifests turns folders of YAML or JSON files into the same kind of snapshot that a cluster gives, and updates it while the
+// files are edited. It applies only the defaults that the API server would. The daemon calls Snapshot whenever Changed fires.
 //
-// # What is read
+// # Which files are read
 //
-// Files directly in a folder (no subfolders) whose names end in .yaml, .yml or .json and do not begin with a dot, so that
-// editors' temporary files stay out. A symbolic link is followed while its target lies inside the folder, as in a mounted
-// ConfigMap; one that leads out of it is a Fault: who may write into the folder must not make headgate read, say,
-// /etc/shadow and quote from it in a message. The folder itself may be a link. A file is not read while a program writes it.
+// A file is read if it is directly in a folder and its name ends in .yaml, .yml or .json. Names that start with a dot are skipped,
+// which excludes editors' temporary files. A file is not read while a program is writing it.
 //
-// # What happens to bad input
+// The folder itself may be a symbolic link. A link inside it is followed only if its target is also inside, as in a mounted ConfigMap.
+// Otherwise anyone who can write to the folder could make headgate read /etc/shadow and quote it in a message.
 //
-// A mistake costs itself only and is reported as a Fault with file, line and field. What was good before stays: a file that
-// is not YAML keeps all its objects, an object with an unknown field or a missing one keeps its last good version, a
-// folder that vanishes or cannot be read keeps everything (to remove objects, remove their files). So it is after a
-// restart: Config.StateDir has a copy of what each file stands for (lastGood). What a manifest with a mistake protects is read all the
-// same, and stays closed (draft).
+// # Invalid input
+//
+// An error is reported as a Fault with file, line and field, and earlier objects stay in service:
+//   - An invalid object keeps its last good version.
+//   - A file with a syntax error keeps all its previous objects.
+//   - A missing or unreadable folder keeps everything. To remove objects, remove their files.
+//
+// This also holds after a restart, because Config.StateDir has a copy of each file's served objects. In addition, an invalid manifest
+// is read on a best-effort basis as a draft, so that any access control in it fails closed.
 package manifests
 
 import (
@@ -34,15 +36,15 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// Limits of one source. What exceeds them is a Fault.
+// Exceeding one of the limits is reported as a Fault.
 const (
 	maxFileBytes   = 16 << 20
-	maxObjectBytes = 3 << 20 // the API server's own limit of a request
+	maxObjectBytes = 3 << 20 // the API server's limit on the size of a request
 	maxFiles       = 10_000  // in one folder
 
 	defaultRescan = 30 * time.Second
-	// quiet is how long a folder must be unchanged before it is read. An editor's save is several events, and the moment between its unlink
-	// and its rename must not count as a removal.
+	// debounceDelay is how long a folder must be unchanged before it is read. An editor may save by unlinking and renaming, and the
+	// moment in between must not count as a deletion.
 	quiet = 60 * time.Millisecond
 	// settleTimeout bounds that wait.
 	settleTimeout = 500 * time.Millisecond
@@ -50,35 +52,34 @@ const (
 
 // Config says what to read.
 type Config struct {
-	// Folders are read in this order; of two definitions of one object, the first folder's counts. At least one.
+	// Folders are read in this order, and at least one is required. If an object is defined twice, the first definition wins.
 	Folders []string
-	// StateDir is where first-seen times (firstSeenFile) and good versions (lastGoodFolder) are kept over restarts; "" keeps them in
-	// memory only.
+	// StateDir stores when each object was first seen, and its last good version, across restarts. "" keeps both in memory only.
 	StateDir string
-	// Rescan is the interval of looks at the folders without an event, for file systems that send none; 0 means 30 s.
+	// Rescan is how often the folders are scanned without an event, for file systems that send none. 0 means 30 s.
 	Rescan time.Duration
-	// Logger gets what concerns the watching itself and the folders; Faults are part of the snapshot and not logged here.
-	// nil discards.
+	// Logger receives problems with watching and reading the folders. It may be nil. Faults in files are not logged, but are part of the
+	// snapshot.
 	Logger *slog.Logger
 }
 
-// Source is the snapshot of the folders. Its methods may be called from any goroutine.
+// Source provides snapshots of the folders. It is safe for concurrent use.
 type Source struct {
 	config  Config
 	log     *slog.Logger
-	changed chan struct{}      // capacity 1: a signal, not a queue
-	rescans chan chan struct{} // unbuffered; Run closes what it gets after its next look that leaves nothing for later
+	changed chan struct{}      // has capacity 1, so that several changes merge into one signal
+	rescans chan chan struct{} // requests from Rescan; Run closes each after a scan that postpones no file
 	latest  atomic.Pointer[snapshot.Snapshot]
 	health  atomic.Pointer[Health]
 
-	// The rest belongs to the goroutine of Run.
+	// Only Run's goroutine uses the fields below.
 	folders []*folder
 	seen    *firstSeen
 	unsaved bool // seen could not be saved
 	good    *lastGood
 }
 
-// New makes a Source; it reads nothing before Run. An error means a Config that cannot work.
+// New validates the configuration and returns a Source. It reads nothing until Run is called.
 func New(config Config) (*Source, error) {
 	if len(config.Folders) == 0 {
 		return nil, errors.New("no folder of manifests is named")
@@ -109,8 +110,8 @@ func New(config Config) (*Source, error) {
 	return s, nil
 }
 
-// Read makes a snapshot of the folders once, without watching. An object without a creationTimestamp counts as created
-// now, unless Config.StateDir knows better; nothing is written. An error means that a folder cannot be read.
+// Read returns a snapshot of the folders, without watching them or writing anything. An object without a creationTimestamp gets its
+// first-seen time from Config.StateDir, or else now. It returns an error if a folder or those times cannot be read.
 func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 	s, err := New(config)
 	if err != nil {
@@ -132,21 +133,21 @@ func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 // Health reports whether all folders can be read. A mistake in a file is a Fault, and does not affect it.
 type Health struct {
 	Healthy bool
-	Since   time.Time // of the present Healthy
+	Since   time.Time // when Healthy last changed
 	// Reason names the folders that cannot be read, and what to do; "" when there is none. Their objects stay.
 	Reason string
-	// Troubled is when a folder was last unreadable, replaced or empty, or a file was, and Trouble says which. Objects that vanish soon
-	// afterwards may not really be gone.
+	// Troubled is when a folder was last found unreadable, replaced or empty, or a file was emptied. Trouble describes that event.
+	// Objects that vanish soon afterwards may not have been deleted on purpose.
 	Troubled time.Time
 	Trouble  string
-	// Listed is when the last look at the folders began.
+	// Listed is when the last scan began.
 	Listed time.Time
 }
 
-// Health is what the last look at the folders found. Before the first look it is healthy.
+// Health returns the result of the last scan. Before the first scan, the source counts as healthy.
 func (s *Source) Health() Health { return *s.health.Load() }
 
-// judge updates Health, and logs each folder whose fault is new.
+// updateHealth updates Health, and logs each folder whose error has changed.
 func (s *Source) judge(before []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
@@ -178,11 +179,11 @@ func (s *Source) judge(before []string, now time.Time) {
 	s.health.Store(&next)
 }
 
-// Changed gets a value after Snapshot began to return something else.
+// Changed returns a channel that receives a value when the snapshot has changed.
 func (s *Source) Changed() <-chan struct{} { return s.changed }
 
-// Snapshot is what the folders hold. It is complete once each folder was read; before that it must not be served.
-// The result is never nil.
+// Snapshot returns the objects in the folders, never nil. The second result is false until each folder has been read once; such a
+// snapshot must not be served.
 func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	if latest := s.latest.Load(); latest != nil {
 		return latest, true
@@ -190,7 +191,7 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	return &snapshot.Snapshot{}, false
 }
 
-// Run watches until ctx ends, and returns nil then: nothing that it meets on disk ends it. It must run at most once.
+// Run watches the folders until ctx ends, and then returns nil. File system errors never stop it. Call it at most once.
 func (s *Source) Run(ctx context.Context) error {
 	s.seen = resumeFirstSeen(s.config.StateDir, s.log)
 	s.good.resume(s.log)
@@ -199,12 +200,12 @@ func (s *Source) Run(ctx context.Context) error {
 	for _, f := range s.folders {
 		f.watch = w
 	}
-	var waiting []chan struct{} // of Rescan
+	var waiting []chan struct{} // pending calls of Rescan
 	for {
-		// The watch is set before the look, so that a change in between sends an event.
+		// Set the watches before scanning, so that no change in between is missed.
 		w.Follow(s.paths())
 		s.scan(time.Now())
-		w.Follow(s.paths()) // the targets of new links
+		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveSeen()
 		s.good.save(s.folders)
 		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.due > 0 }) {
@@ -228,8 +229,8 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// Rescan returns once Snapshot has all that was written to the folders before the call, or with the error of ctx. It waits
-// for files that are still being written.
+// Rescan waits until the snapshot includes everything that was written before the call, including files that are still being written.
+// It returns ctx's error if ctx ends first.
 func (s *Source) Rescan(ctx context.Context) error {
 	scanned := make(chan struct{})
 	select {
@@ -244,7 +245,7 @@ func (s *Source) Rescan(ctx context.Context) error {
 	}
 }
 
-// paths lists what is watched. The target of a link may lie in a subfolder.
+// paths returns the paths to watch: the folders, and their symbolic links, whose targets may be in subfolders.
 func (s *Source) paths() []string {
 	var paths []string
 	for _, f := range s.folders {
@@ -253,7 +254,7 @@ func (s *Source) paths() []string {
 	return paths
 }
 
-// nextLook is how long to wait for an event.
+// nextScanDelay returns the time until the next scan, if no event arrives first.
 func (s *Source) nextLook() time.Duration {
 	wait := s.config.Rescan
 	for _, f := range s.folders {
@@ -264,7 +265,7 @@ func (s *Source) nextLook() time.Duration {
 	return wait
 }
 
-// saveSeen is tried again with each look; that it fails is reported once.
+// saveSeen saves the first-seen times. After a failure it is retried with each scan, but logged only once.
 func (s *Source) saveSeen() {
 	err := s.seen.save()
 	if err != nil && !s.unsaved {
@@ -273,7 +274,7 @@ func (s *Source) saveSeen() {
 	s.unsaved = err != nil
 }
 
-// scan looks at all folders and publishes what is different.
+// scan reads all folders, and publishes a new snapshot if anything has changed.
 func (s *Source) scan(now time.Time) {
 	complete := true
 	before := make([]string, len(s.folders))
@@ -294,7 +295,8 @@ func (s *Source) scan(now time.Time) {
 	wakeup.Send(s.changed)
 }
 
-// assemble joins the files into one snapshot: of two definitions, the first by folder and file name is served, and the second is its draft.
+// assemble merges all files into one snapshot. If an object is defined twice, the first definition by folder and file name is served.
+// The second becomes a draft, so that its access control fails closed.
 func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
 	owners := map[identity]string{}

@@ -12,13 +12,14 @@ import (
 	"headgate/internal/spelling"
 )
 
-// tolerant makes a value of JSON fit a Go type, as its author probably meant it. The result is a guess, and is never served.
+// tolerantDecoder reshapes the JSON of an invalid manifest to fit a Go type, as its author probably meant it. It corrects misspelled
+// keys, wrong nesting and wrong value types. The result is never served; it only shows which access checks must fail closed.
 type tolerant struct {
 	// strays are the entries that fit nowhere.
 	strays []any
 }
 
-// fit returns nil where nothing fits.
+// fit returns a version of value that can be unmarshaled into type t, or nil if there is none.
 func (r *tolerant) fit(value any, t reflect.Type) any {
 	list, isList := value.([]any)
 	switch {
@@ -43,7 +44,7 @@ func (r *tolerant) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Struct:
 		return r.fitStruct(value, t)
 	case t.Kind() == reflect.Map:
-		if _, isMapping := value.(map[string]any); !isMapping { // "key:value", "- key=value"
+		if _, isMapping := value.(map[string]any); !isMapping { // The author may have written "key:value" or "- key=value".
 			r.strays = append(r.strays, value)
 		}
 		entries := map[string]any{}
@@ -62,11 +63,13 @@ func (r *tolerant) fit(value any, t reflect.Type) any {
 	return nil
 }
 
+// fitStruct moves or renames each unknown key if it can, and otherwise adds the key to strays.
 func (r *tolerant) fitStruct(value any, t reflect.Type) any {
 	fields := jsonFields(t)
 	written := mapping(value)
 	out := map[string]any{}
-	if text, isText := value.(string); isText { // "path: /admin", "parentRefs: [web]"
+	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as its value or name.
+	if text, isText := value.(string); isText {
 		written = map[string]any{"value": text, "name": text}
 	}
 	for _, key := range slices.Sorted(maps.Keys(written)) {
@@ -75,7 +78,7 @@ func (r *tolerant) fitStruct(value any, t reflect.Type) any {
 		}
 		entry := map[string]any{key: written[key]}
 		delete(written, key)
-		if inner := holderOf(key, fields); inner != "" { // it is not indented enough
+		if inner := holderOf(key, fields); inner != "" { // The key is not indented enough.
 			written[inner] = mapping([]any{written[inner], entry})
 		} else if name := meantField(key, fields, written); name != "" {
 			written[name] = entry[key]
@@ -108,7 +111,7 @@ func jsonFields(t reflect.Type) map[string]reflect.Type {
 	return fields
 }
 
-// holderOf names the field that has a field of that name itself, or is "".
+// findParentField returns the field whose own type has the given key, such as "spec" for "rules", or "".
 func holderOf(key string, fields map[string]reflect.Type) string {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if name != "status" && jsonFields(fields[name])[key] != nil {
@@ -118,7 +121,8 @@ func holderOf(key string, fields map[string]reflect.Type) string {
 	return ""
 }
 
-// meantField names the unset field that is spelled most like the key, or is "".
+// closestField returns the unset field that a misspelled key most resembles, or "". It accepts up to two typos and, with the lowest
+// priority, a partial match such as "className" for "ingressClassName".
 func meantField(key string, fields map[string]reflect.Type, written map[string]any) (meant string) {
 	const shortest, longest, far = 4, 40, 3
 	key, best := strings.ToLower(key), far+1
@@ -142,7 +146,7 @@ func meantField(key string, fields map[string]reflect.Type, written map[string]a
 	return meant
 }
 
-// mapping returns a copy of a mapping, or the entries of all mappings of a list.
+// asMap returns a copy of a mapping, or merges all mappings in a list.
 func mapping(value any) map[string]any {
 	entries := map[string]any{}
 	switch value := value.(type) {

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// readIngressV1beta1 reads networking.k8s.io/v1beta1 and extensions/v1beta1, which have the same fields. The last
-// API server to convert them was 1.21; the rules here are its rules.
+// readIngressV1beta1 converts an Ingress of networking.k8s.io/v1beta1 or extensions/v1beta1, which have the same fields. It follows
+// the conversion of Kubernetes 1.21, the last release that served them.
 func readIngressV1beta1(raw []byte) (snapshot.Object, []finding) {
 	var in networkingv1beta1.Ingress
 	if findings := strict(raw, &in); len(findings) > 0 {
@@ -61,7 +61,7 @@ func backendFromV1beta1(in *networkingv1beta1.IngressBackend) networkingv1.Ingre
 	return networkingv1.IngressBackend{Service: service, Resource: in.Resource}
 }
 
-// inV1beta1 gives findings the names that fields had in v1beta1.
+// withV1beta1FieldNames rewrites validation errors to use the v1beta1 field names, which are the ones in the user's manifest.
 func inV1beta1(findings []finding) []finding {
 	for i := range findings {
 		f := &findings[i]

@@ -12,12 +12,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file detects manifest files that another program is still writing. A half-written file must not be applied, because its missing
+// objects would count as deleted.
+
 const (
 	// slowWriter is how long a file may be open for writing before that is reported.
 	slowWriter = 10 * time.Second
-	// truncationLag is how long an empty file must be so, where only events show a writer: the kernel sends them after it has freed the blocks.
+	// truncationLag is how long a newly emptied file counts as being written, if inotify is the only way to detect a writer. The kernel
+	// sends the event only after it has freed the file's blocks.
 	truncationLag = time.Second
-	// startGrace is how long after its last write a file may still be written by a program that opened it before headgate started.
+	// startGrace is how long after its last write a file may be incomplete, if its writer opened it before headgate started.
 	startGrace = 2 * time.Minute
 )
 
@@ -30,16 +34,16 @@ const (
 	activeWriter
 )
 
-// writerByLease asks the kernel, which grants a read lease only while nobody has the file open for writing (fcntl(2)). Only root and
-// the owner of the file may ask.
+// writerByLease detects a writer by requesting a read lease, which the kernel grants only if nobody has the file open for writing
+// (fcntl(2)). Only root and the file's owner may request one.
 func writerByLease(opened *os.File) writer {
 	fd := opened.Fd()
 	_, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_RDLCK)
 	if err == nil {
-		_, _ = unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK) // it also ends when the file is closed
+		_, _ = unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK) // Ignore errors: closing the file also ends the lease.
 		return noWriter
 	}
-	// Network file systems refuse a lease for other reasons, too.
+	// Trust a refusal only on local file systems, because network file systems also refuse leases for other reasons.
 	local := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC}
 	var system unix.Statfs_t
 	if errors.Is(err, unix.EAGAIN) && unix.Fstatfs(int(fd), &system) == nil && slices.Contains(local, uint32(system.Type)) {
@@ -48,13 +52,13 @@ func writerByLease(opened *os.File) writer {
 	return unknownWriter
 }
 
-// beingWritten reports whether what was just read of a file may be incomplete.
+// beingWritten reports whether the content that was just read may be incomplete.
 func (f *folder) beingWritten(path string, known *file, read content) bool {
 	switch {
 	case read.writer == activeWriter:
 		return true
 	case f.watch == nil:
-		return false // nobody would read it again
+		return false // The folder is read only once, so there would be no second attempt.
 	case read.writer == unknownWriter && f.watch.Writing(path):
 		return true
 	case read.writer == unknownWriter && len(read.text) == 0 && len(known.objects) > 0 && within(time.Now(), read.stamp.changed, truncationLag):
@@ -67,16 +71,16 @@ func (f *folder) beingWritten(path string, known *file, read content) bool {
 
 func within(now, then time.Time, limit time.Duration) bool { return now.Sub(then).Abs() < limit }
 
-// postpone leaves a file as it last was, and reports a writer that takes long.
+// postpone keeps a file's previous objects while it is being written, and schedules another scan. It reports a slow writer as a fault.
 func (f *folder) postpone(name string, known *file, now time.Time) {
 	if known.writtenSince.IsZero() {
 		known.writtenSince = now
 	}
 	if known.stable = false; !known.keptUntil.IsZero() {
-		known.keptUntil, known.stamp = time.Time{}, stamp{} // the writer is known now
+		known.keptUntil, known.stamp = time.Time{}, stamp{} // A writer is now confirmed, so end the guess that keepMissing made.
 	}
 	waited := now.Sub(known.writtenSince)
-	// Not every writer sends an event at its end.
+	// Poll with a growing delay, because not every writer causes an event when it finishes.
 	f.lookAgain(max(quiet, waited))
 	if waited >= slowWriter || f.watch == nil {
 		known.waiting = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
@@ -86,13 +90,14 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	}
 }
 
-// mayHaveEarlierWriter is true for a file that was written shortly before headgate started, if the kernel does not say whether that has
-// ended. A file that was renamed into place has changed since its last write, and is complete.
+// mayHaveEarlierWriter reports whether a file was modified shortly before headgate started, and the kernel cannot tell whether it is
+// still open. A file whose ctime differs from its mtime was, for example, renamed into place, and counts as complete.
 func mayHaveEarlierWriter(read content, now time.Time) bool {
 	return read.writer == unknownWriter && read.stamp.changed.Equal(read.stamp.wrote) && within(now, read.stamp.wrote, startGrace)
 }
 
-// keepMissing keeps serving the objects that such a file lacks, until it changes or the time is up. Those that it has take effect at once.
+// keepMissing keeps serving the objects that a possibly incomplete file lacks, until the file changes or startGrace is over. The
+// objects that the file does contain take effect at once.
 func (f *folder) keepMissing(name string, known *file, r *reading) {
 	present := map[identity]bool{}
 	for _, o := range r.objects {
@@ -104,14 +109,14 @@ func (f *folder) keepMissing(name string, known *file, r *reading) {
 	if r.broken || !slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] }) {
 		return
 	}
-	r.nameless = true
+	r.nameless = true // This flag stops the missing objects from counting as deleted.
 	known.keptUntil = known.stamp.wrote.Add(startGrace)
 	known.waiting = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; touch the file to remove them now",
 		startGrace.Minutes())}
 }
 
-// lookAgain asks for the next look at the folder within that time.
+// scheduleScan makes sure that the folder is scanned again within the given time.
 func (f *folder) lookAgain(after time.Duration) {
 	if f.due == 0 || after < f.due {
 		f.due = after
