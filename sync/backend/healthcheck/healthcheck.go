@@ -1,9 +1,10 @@
-// Package healthcheck runs active health checks over HTTP, HTTPS or TCP, and turns their results into a snapshot.Verdict for each peer that is
-// down. It checks only the addresses that a build has admitted, follows no redirects, and decides nothing about traffic: the build sets
-// Peer.Down, and the proxy uses all peers of an upstream if all are down.
+// Package healthcheck runs active health checks of backend endpoints (peers) over HTTP, HTTPS or TCP. It reports a snapshot.Verdict
+// for each peer that is down. It checks only addresses that the routing model permits, and follows no redirects.
+// It does not steer traffic itself: the next build of the routing model sets Peer.Down, and the proxy avoids such peers unless all
+// peers of an upstream are down.
 //
-// daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot. The VIP process runs
-// another one for the control plane (sync/backend/controlplane).
+// The daemon calls Want after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
+// the Kubernetes control plane (sync/backend/controlplane).
 package healthcheck
 
 import (
@@ -27,24 +28,25 @@ import (
 
 const (
 	defaultConcurrency = 512
-	// firstWithin bounds the delay of the first check of a new peer, however long its interval is.
+	// maxFirstDelay limits the delay before the first check of a new peer, however long its interval is.
 	firstWithin = 10 * time.Second
-	// voidRetry is the delay before a void check is repeated.
+	// voidRetryDelay is the longest delay before an inconclusive check (see Stats.Void) is repeated.
 	voidRetry = time.Second
-	// longStall is the pause of this process after which overdue checks are spread out again.
+	// If this process was not running for more than longStall, the overdue checks are spread out again.
 	longStall = time.Second
 	// jitter is the fraction by which an interval varies, so that checks drift apart.
 	jitter = 0.05
 )
 
-// Config says how to check. The zero value works.
+// Config configures a Checker. The zero value is valid.
 type Config struct {
-	// Concurrency is the number of concurrent checks for one namespace; 0 means 512. The total is at most twice that (see tenant). Further
-	// checks are late: 10,000 peers at an interval of 10 s that all time out after 1 s would need 1,000.
+	// Concurrency limits the concurrent checks of one namespace; the default is 512. All namespaces together may run twice as many.
+	// Checks beyond the limit are delayed. For example, 10,000 peers with an interval of 10 s need 1,000 slots if every check times out
+	// after 1 s.
 	Concurrency int
 	// Logger gets a line when a peer goes down or comes up; nil discards it.
 	Logger *slog.Logger
-	// Probe, if set, replaces the request that a check describes. It returns nil for a healthy peer, and must limit its own time.
+	// Probe, if set, replaces the built-in HTTP or TCP check. It returns nil for a healthy peer, and must enforce its own timeout.
 	Probe func(context.Context, netip.AddrPort) error
 }
 
@@ -54,8 +56,8 @@ type Checker struct {
 	log         *slog.Logger
 	ask         func(ctx context.Context, address netip.AddrPort, p *policy) error
 
-	changed   chan struct{} // capacity 1: a signal, not a queue
-	wake      chan struct{} // capacity 1: the newest wanted set counts
+	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
+	wake      chan struct{} // tells Run that wanted has changed; capacity 1
 	published atomic.Pointer[[]snapshot.Verdict]
 	delayed   atomic.Pointer[[]string]
 	stats     atomic.Pointer[Stats]
@@ -66,13 +68,13 @@ type Checker struct {
 
 // Stats are the statistics of a Checker.
 type Stats struct {
-	// Up, Down and Unknown count peers that are checked; one that two upstreams check in the same way counts once.
+	// Up, Down and Unknown count the checked peers. A peer counts once if several upstreams check it with the same settings.
 	Up, Down, Unknown int
 	// Running counts the checks in progress. Late is the delay of the most overdue check.
 	Running int
 	Late    time.Duration
-	// Succeeded, Failed and Void count checks since the start. A void check says nothing about the peer: this process was stalled, or the host
-	// lacked resources.
+	// Succeeded, Failed and Void count checks since the start. A void check is inconclusive: it failed while this process was stalled, or
+	// because this host lacked resources.
 	Succeeded, Failed, Void uint64
 	// WentDown and CameUp count changes of state.
 	WentDown, CameUp uint64
@@ -105,8 +107,7 @@ func New(config Config) *Checker {
 	return c
 }
 
-// Want sets the checks to be run, replacing the former set; the state of what stays is kept. It never blocks. The
-// caller does not change checks afterwards.
+// Want replaces the set of checks. Peers that remain keep their state. It never blocks. The caller must not modify checks afterwards.
 func (c *Checker) Want(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	c.wanted = checks
@@ -117,28 +118,28 @@ func (c *Checker) Want(checks sorted.List[*compose.Check]) {
 // Changed signals that Verdicts or Delayed has changed.
 func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
-// Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The caller must not
-// change the slice; it stays the same one until something changes.
+// Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The same slice is
+// returned until a verdict changes, and the caller must not modify it.
 func (c *Checker) Verdicts() []snapshot.Verdict { return *c.published.Load() }
 
-// Stats gives the newest numbers.
+// Stats returns the latest statistics.
 func (c *Checker) Stats() Stats { return *c.stats.Load() }
 
 // outcome is the result of one check, sent to Run's goroutine.
 type outcome struct {
 	probe   *probe
 	failure error
-	stalled time.Duration // stalls.total when it began
+	stalled time.Duration // value of stalls.total when the check started
 }
 
-// scheduler is the state of Run; one goroutine owns it.
+// scheduler holds the state of Run, and is accessed only by its goroutine. Each probe is the recurring check of one peer.
 type scheduler struct {
 	*Checker
-	adopted        sorted.List[*compose.Check]
+	adopted        sorted.List[*compose.Check] // the wanted checks that probes currently reflects
 	probes         map[key]*probe
 	watched        map[model.UpstreamID]*watch
 	queue          queue
-	tenants        map[string]*tenant // those with a running or waiting check
+	tenants        map[string]*tenant // namespaces that have a running or waiting check
 	stalls         stalls
 	running        int
 	results        chan outcome
@@ -151,7 +152,7 @@ type scheduler struct {
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
 }
 
-// watch is one upstream that is checked.
+// checkedUpstream holds the probes of one upstream (a Service port).
 type watch struct {
 	check  compose.Check
 	policy *policy // nil if the check is invalid
@@ -171,9 +172,9 @@ func (c *Checker) Run(ctx context.Context) error {
 	defer beat.Stop()
 	for {
 		if len(w.probes) == 0 {
-			beat.Stop() // an idle daemon sleeps
+			beat.Stop() // avoid wakeups while there is nothing to check
 			w.stalls.pause()
-			w.publishStats(time.Now()) // no beat counts the checks that end now
+			w.publishStats(time.Now()) // without ticks, checks that finish now would still be reported as running
 		} else {
 			w.start(ctx)
 		}
@@ -191,7 +192,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// beat detects stalls and publishes changes.
+// tick detects stalls of this process, and publishes changed verdicts and statistics.
 func (w *scheduler) beat() {
 	now := time.Now()
 	if missed := w.stalls.look(now); missed > longStall {
@@ -245,11 +246,11 @@ func (w *scheduler) start(ctx context.Context) {
 	}
 }
 
-// take counts the outcome of a check, and sets the time of the next one.
+// handleOutcome records the outcome of a check, and schedules the next check.
 func (w *scheduler) take(done outcome) {
 	p := done.probe
 	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
-		return // the probe was removed meanwhile
+		return // the probe was removed while it ran, or the checker is stopping
 	}
 	now := time.Now()
 	w.stalls.look(now)
@@ -270,18 +271,18 @@ func (w *scheduler) take(done outcome) {
 	w.queue.add(p)
 }
 
-// wait is the time until the next check. With a long interval, the second check falls anywhere within it. That spreads the peers evenly,
-// although all first checks came early.
+// nextDelay returns the time until the probe's next check. First checks all run within maxFirstDelay. If the interval is longer than
+// that, the second check gets a random delay, which spreads the peers evenly over the interval.
 func (p *probe) wait() time.Duration {
 	if p.asked == 1 && p.policy.Interval > firstWithin {
 		return upTo(p.policy.Interval)
 	}
-	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64())) //nolint:gosec // no secret
+	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64())) //nolint:gosec // only jitter
 }
 
-// upTo gives a random time from 0 to most.
+// randomDelay returns a random duration between 0 and limit.
 func upTo(most time.Duration) time.Duration {
-	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // no secret
+	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // only jitter
 }
 
 // lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
@@ -296,6 +297,7 @@ func (w *scheduler) lacksResources(failure error) bool {
 	return true
 }
 
+// applyResult updates a probe and the statistics with a conclusive result. failure is nil for a success.
 func (w *scheduler) judge(p *probe, failure error) {
 	w.shortageLogged = false
 	before := p.state
@@ -325,7 +327,7 @@ func (w *scheduler) tally(s state, by int) {
 	}
 }
 
-// adopt brings the probes in line with the wanted checks.
+// applyWantedChecks creates and removes probes to match the last call of Want. It restarts the ticker if the checker was idle.
 func (w *scheduler) adopt(beat *time.Ticker) {
 	w.mu.Lock()
 	wanted := w.wanted
@@ -339,7 +341,7 @@ func (w *scheduler) adopt(beat *time.Ticker) {
 			w.adoptOne(*check)
 		}
 	}
-	for _, id := range removed { // last, so that a probe keeps its state when it passes to another upstream
+	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
 		old := w.watched[id]
 		delete(w.watched, id)
 		w.release(id, old.probes)
@@ -355,7 +357,7 @@ func (w *scheduler) adopt(beat *time.Ticker) {
 	w.publishStats(time.Now())
 }
 
-// adoptOne updates one upstream. Unchanged peers are recognized by their pointer.
+// applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
 func (w *scheduler) adoptOne(check compose.Check) {
 	old := w.watched[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
@@ -380,7 +382,8 @@ func (w *scheduler) adoptOne(check compose.Check) {
 	}
 }
 
-// acquire returns the probes of the peers, in their order. A peer whose check has changed keeps its state until the new check decides.
+// acquireProbes finds or creates a probe for each peer, in order, and registers the upstream as its user. If the check's settings have
+// changed, the new probe starts with the state of the old one.
 func (w *scheduler) acquire(check compose.Check, p *policy, old *watch) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
@@ -414,7 +417,7 @@ func (p *probe) inherit(old []*probe) {
 	}
 }
 
-// dropOthers releases those of before that are not in after.
+// releaseUnused releases the upstream's probes that are in before but not in after.
 func (w *scheduler) dropOthers(id model.UpstreamID, before, after []*probe) {
 	kept := make(map[*probe]struct{}, len(after))
 	for _, p := range after {
@@ -426,6 +429,7 @@ func (w *scheduler) dropOthers(id model.UpstreamID, before, after []*probe) {
 	}))
 }
 
+// releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
 func (w *scheduler) release(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)

@@ -22,7 +22,8 @@ import (
 	"headgate/test/kit/script"
 )
 
-// peersInPlay answers checks.
+// fakePeers replaces the network in these tests. set defines the result of checking an endpoint (healthy by default), Slow delays all
+// checks, and times returns when an endpoint was checked. script.After advances the fake clock.
 type peersInPlay struct {
 	*script.Script[netip.AddrPort, error]
 }
@@ -39,7 +40,7 @@ func (s peersInPlay) check(ctx context.Context, address netip.AddrPort, _ *polic
 	return s.Ask(ctx, address)
 }
 
-// inBubble runs a checker over peers in play, on a fake clock.
+// withRunningChecker calls test while a Checker runs against fakePeers, on the fake clock of synctest.
 func inBubble(t *testing.T, config Config, test func(c *Checker, s peersInPlay)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -50,6 +51,7 @@ func inBubble(t *testing.T, config Config, test func(c *Checker, s peersInPlay))
 	})
 }
 
+// upstreamCheck returns the health check of an upstream with these endpoints. id has the form "namespace/service/port".
 func check(id string, c model.HealthCheck, peers ...string) *compose.Check {
 	one := &compose.Check{Upstream: model.UpstreamID(id), Check: c}
 	for _, p := range peers {
@@ -62,6 +64,7 @@ func tcp() model.HealthCheck {
 	return model.HealthCheck{Protocol: model.ProtocolTCP, Interval: 10 * time.Second, Rise: 2, Fall: 3}
 }
 
+// downPeers formats the verdicts as a comma-separated list of "UPSTREAM ADDRESS".
 func downs(c *Checker) string {
 	var list []string
 	for _, v := range c.Verdicts() {
@@ -97,12 +100,13 @@ func TestFallAndRise(t *testing.T) {
 		script.After(time.Minute)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
 		if !changedNow(c) {
-			t.Error("a verdict changed, and nobody was told")
+			t.Error("a verdict changed, but Changed was not signalled")
 		}
-		// The first check within 10 s, the second within 10 s more, the third about 10 s later: no earlier than the third.
+		// The first check runs within 10 s, and the others about every 10 s.
 		if times := s.times("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
 			t.Errorf("asked at %v", times)
 		}
+		// The peer recovers. It stays down after one successful check, and is up after the second.
 		before := len(s.times("10.0.0.1:80"))
 		s.set("10.0.0.1:80", nil)
 		for len(s.times("10.0.0.1:80")) < before+1 {
@@ -116,7 +120,7 @@ func TestFallAndRise(t *testing.T) {
 		script.After(2 * tickInterval)
 		requireDowns(t, c, "")
 		if !changedNow(c) {
-			t.Error("a verdict changed, and nobody was told")
+			t.Error("a verdict changed, but Changed was not signalled")
 		}
 		if got := c.Stats(); got.Up != 2 || got.Down != 0 || got.WentDown != 1 || got.CameUp != 1 || got.Failed == 0 || got.Succeeded == 0 {
 			t.Errorf("stats %+v", got)
@@ -134,7 +138,7 @@ func TestFallAndRise(t *testing.T) {
 
 func TestAStreakThatBreaksCountsAnew(t *testing.T) {
 	for _, c := range []struct {
-		answers string // "." well, "x" ill
+		answers string // "." is a success, and "x" a failure
 		want    state
 	}{
 		{"", unknown}, {".", up}, {"x", unknown}, {"xx", unknown}, {"xxx", down},
@@ -172,7 +176,7 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 		if len(got) == len(before) {
 			t.Error("not asked within an interval")
 		}
-		for i := len(before); i < len(got); i++ { // 11 s hold one check or two
+		for i := len(before); i < len(got); i++ { // one or two checks fall within the 11 s
 			if gap := got[i] - got[i-1]; gap < 9500*time.Millisecond || gap > 10500*time.Millisecond {
 				t.Errorf("asked again after %s, want 10s ± 5 %%", gap)
 			}
@@ -181,7 +185,7 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 		slower.Interval = 20 * time.Second
 		c.Want(sorted.Of(check("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
 		script.After(time.Second)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80") // another check of the same upstream: the verdict stays until it has found out
+		requireDowns(t, c, "n/s/80 10.0.0.1:80") // the settings have changed, but the verdict stays until new results change it
 
 		c.Want(sorted.List[*compose.Check]{})
 		script.After(time.Second)
@@ -189,7 +193,7 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 		asked := len(s.times("10.0.0.3:80"))
 		script.After(time.Hour)
 		if got := len(s.times("10.0.0.3:80")); got != asked {
-			t.Error("nobody wants checks, and yet they are made")
+			t.Error("a removed peer is still checked")
 		}
 		if got := c.Stats(); got.Up+got.Down+got.Unknown != 0 {
 			t.Errorf("stats %+v", got)
@@ -212,8 +216,8 @@ func TestEqualChecksOfAPeerAreOne(t *testing.T) {
 	})
 }
 
-// TestVariantsOfAServiceShareProbes: an Ingress that wants its Service balanced in another way makes an upstream of its own of the
-// same peers. Each is asked once as long as the check is the same, and the verdict counts for both.
+// An Ingress with its own load-balancing settings creates a variant of the upstream ("#…") with the same peers. If both have the same
+// health check, each peer is checked only once, and the verdict applies to both.
 func TestVariantsOfAServiceShareProbes(t *testing.T) {
 	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
 		const address = "10.0.0.1:80"
@@ -222,18 +226,18 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 		c.Want(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
 		requireDowns(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
-		// 60 checks of one probe, a few more or less for their jitter.
+		// One probe makes about 60 checks, depending on the jitter.
 		if n := len(s.times(address)); n < 55 || n > 66 {
 			t.Errorf("asked %d times in 10 min, want about 60", n)
 		}
 		if got := c.Stats(); got.Down != 1 {
 			t.Errorf("%d peers down, want 1", got.Down)
 		}
-		// One goes, and the other keeps what is known.
+		// When one upstream is removed, the other keeps the verdict.
 		c.Want(sorted.Of(variant))
 		script.After(time.Second)
 		requireDowns(t, c, "n/s/80#0a1b2c3d "+address)
-		// Another check is another question.
+		// With different settings, each upstream has its own probe: 120 plus 60 checks.
 		other := tcp()
 		other.Interval = 5 * time.Second
 		before := len(s.times(address))
@@ -245,7 +249,7 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 	})
 }
 
-// TestEvenSpread: the checks of many peers that came at once fall evenly over the interval, each peer at its own pace.
+// If many peers are added at once, their checks must be spread evenly over the interval, and each peer must keep its interval.
 func TestEvenSpread(t *testing.T) {
 	const peers, minutes = 1000, 5
 	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
@@ -267,7 +271,7 @@ func TestEvenSpread(t *testing.T) {
 			}
 		}
 		for second := range minutes*60 - 1 {
-			if got := bySecond[second]; got < 50 || got > 170 { // 100 ± 5 σ, and a pulse
+			if got := bySecond[second]; got < 50 || got > 170 { // 100 per second, ± 5 standard deviations and the checks of one tick
 				t.Errorf("second %d: %d checks", second, got)
 			}
 		}
@@ -285,7 +289,7 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 			t.Errorf("%d checks at once", most)
 		}
 		for a, times := range s.Asked() {
-			if len(times) < 8 { // the longest overdue goes first: nobody starves
+			if len(times) < 8 { // the most overdue check runs first, so no peer starves
 				t.Errorf("%s was asked %d times", a, len(times))
 			}
 		}
@@ -342,7 +346,7 @@ func TestMeansThatLackSayNothing(t *testing.T) {
 		}
 	})
 	if n := strings.Count(logged.String(), "level=WARN"); n != 1 {
-		t.Errorf("told %d times:\n%s", n, logged.String())
+		t.Errorf("logged %d times:\n%s", n, logged.String())
 	}
 }
 
@@ -365,7 +369,7 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 		t.Errorf("%d lines", n)
 	}
 	if !strings.Contains(logged.String(), "more endpoints changed than are logged one by one") {
-		t.Error("the rest is not told")
+		t.Error("the summary line is missing")
 	}
 }
 
@@ -390,8 +394,8 @@ func TestStalls(t *testing.T) {
 	}
 }
 
-// TestVerdictsFollowAnyHistory: after any sequence of wishes and answers, the verdicts are about wanted peers alone, sorted,
-// and the numbers add up.
+// After any sequence of Want calls and check results, the verdicts must be sorted and concern only wanted peers, and the statistics
+// must count each probe once.
 func TestVerdictsFollowAnyHistory(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		inBubble(t, Config{Concurrency: 4}, func(c *Checker, s peersInPlay) {
@@ -423,7 +427,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 				verdicts := c.Verdicts()
 				for _, v := range verdicts {
 					if !v.Down || !targets[v.Upstream+" "+v.Address.String()] {
-						r.Fatalf("a verdict on what nobody wants: %+v", v)
+						r.Fatalf("a verdict for a peer that is not wanted: %+v", v)
 					}
 				}
 				if !slices.IsSortedFunc(verdicts, func(a, b snapshot.Verdict) int {

@@ -7,21 +7,22 @@ import (
 	"time"
 )
 
-// Each change of a peer's state is logged, up to this rate. The rest are only counted.
+// At most linesPerWindow health changes are logged individually in each lineWindow. Further changes are summarized in one line.
 const (
 	linesPerWindow = 100
 	lineWindow     = time.Minute
 )
 
-// changeLog logs changes of state.
+// changeLog is a rate-limited log of endpoints that go down or come back up.
 type changeLog struct {
 	log    *slog.Logger
-	since  time.Time // when the window began
-	lines  int
-	downs  int // not logged individually
+	since  time.Time
+	lines  int // changes in this window, whether logged or not
+	downs  int
 	backUp int
 }
 
+// record logs that the probe's endpoint has just changed its state, or only counts the change if the limit is reached.
 func (t *changeLog) record(p *probe) {
 	if t.lines == 0 {
 		t.since = time.Now()
@@ -47,7 +48,7 @@ func (t *changeLog) record(p *probe) {
 	t.log.Info("endpoint is up again", append(about, "successes", p.policy.Rise)...)
 }
 
-// beat ends an expired window.
+// flushIfWindowEnded logs the number of suppressed changes once the window is over, and resets the counts.
 func (t *changeLog) beat(now time.Time) {
 	if t.lines == 0 || now.Sub(t.since) < lineWindow {
 		return

@@ -11,7 +11,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// roleVariable makes the test binary play something else than the tests, as a child of them.
+// Some tests start this test binary as a child process. The environment variable roleVariable then makes it run an HTTP server or a
+// health checker instead of the tests.
 const roleVariable = "HEADGATE_TEST_HEALTH_ROLE"
 
 func TestMain(m *testing.M) {
@@ -25,13 +26,13 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// serveForever answers every request on address with 200, and prints where it listens.
+// serveForever prints its listen address to stderr, and responds to every request with 200.
 func serveForever(address string) {
 	l, err := net.Listen("tcp4", address)
 	if err != nil {
 		panic(err)
 	}
-	println(l.Addr().String()) //nolint:forbidigo // to the parent
+	println(l.Addr().String()) //nolint:forbidigo // the parent process reads this
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("ok"))
 	})}

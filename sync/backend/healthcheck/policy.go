@@ -18,24 +18,25 @@ const (
 	defaultPath       = "/"
 	defaultInterval   = 10 * time.Second
 	defaultTimeout    = time.Second
-	defaultRise       = 2
-	defaultFall       = 3
+	defaultRise       = 2 // consecutive successes that mark an endpoint as up
+	defaultFall       = 3 // consecutive failures that mark an endpoint as down
 	defaultStatusFrom = 200
 	defaultStatusTo   = 399
 )
 
-// policy is a model.HealthCheck with its defaults and its request prepared. Equal checks share one.
+// policy holds the settings of an active health check, with defaults filled in and the HTTP request prepared.
 type policy struct {
 	model.HealthCheck
-	text string // identifies the check: equal checks have equal texts
-	head string // the request up to the value of Host
+	text string // equal for equal settings, so that identical checks of an endpoint can be merged
+	head string // the HTTP request, up to and including "Host: "
 	tls  *tls.Config
 }
 
-// errPolicy reports that a check cannot be made into a request.
+// errPolicy reports invalid health check settings.
 var errPolicy = errors.New("the health check cannot be run")
 
-// newPolicy fills in the defaults. It validates path and host again, because they become part of a request.
+// newPolicy fills in the defaults. It does not rely on earlier validation of the path and host, because they are copied into a raw
+// request.
 func newPolicy(c model.HealthCheck) (*policy, error) {
 	c.Path = cmp.Or(c.Path, defaultPath)
 	c.Interval = cmp.Or(max(c.Interval, 0), defaultInterval)
@@ -66,8 +67,8 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	return p, nil
 }
 
-// UnverifiedTLS does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs
-// a third of the hybrid one that Go offers by default.
+// UnverifiedTLS returns a TLS configuration that skips certificate verification, because a health check only tests whether the
+// endpoint works and sends no secrets. It prefers plain X25519, which costs a third as much as Go's default hybrid key exchange.
 func UnverifiedTLS() *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, //nolint:gosec // see above
@@ -75,7 +76,7 @@ func UnverifiedTLS() *tls.Config {
 	}
 }
 
-// unverified adds the host of the check as the server name.
+// newTLSConfig returns UnverifiedTLS with the check's host as the server name.
 func (p *policy) unverified() *tls.Config {
 	c := UnverifiedTLS()
 	name := p.Host
@@ -97,7 +98,7 @@ func visible(s string) bool {
 	return true
 }
 
-// request is what an HTTP check sends to address.
+// request returns the raw HTTP request for an endpoint. The Host header defaults to the endpoint's address.
 func (p *policy) request(address netip.AddrPort) string {
 	host := p.Host
 	if host == "" {
@@ -116,6 +117,7 @@ func (p *policy) checkStatus(status int) error {
 	return fmt.Errorf("status %d, expected %s", status, p.expected())
 }
 
+// formatExpectedStatuses returns a text such as "204, 401-403".
 func (p *policy) expected() string {
 	ranges := make([]string, len(p.Statuses))
 	for i, r := range p.Statuses {

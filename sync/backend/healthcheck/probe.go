@@ -8,47 +8,48 @@ import (
 	"headgate/gateway/model"
 )
 
-// key identifies a probe. Upstreams that check a peer with the same policy share it.
+// probeKey identifies a probe. Upstreams that check the same endpoint with the same settings (policy) share one probe.
 type key struct {
 	address netip.AddrPort
 	policy  string
 }
 
-// probe is the schedule and state of one key.
+// probe is the recurring health check of one endpoint, with its schedule and current state.
 type probe struct {
 	address netip.AddrPort
 	policy  *policy
-	users   map[model.UpstreamID]struct{}
+	users   map[model.UpstreamID]struct{} // the upstreams that share this probe
 
 	due    time.Time
-	place  int     // in its queue; -1 if it is in none
-	tenant *tenant // the namespace whose slot it uses while it runs, or nil
-	held   *tenant // the namespace whose concurrency limit delays it, or nil
-	asked  int     // checks so far, without void ones
+	place  int     // position in the queue that holds it, or -1
+	tenant *tenant // while a check runs, the namespace whose concurrency limit it counts against
+	held   *tenant // while a check is delayed by a namespace's concurrency limit, that namespace
+	asked  int     // number of conclusive checks so far
 
 	state  state
 	streak uint8 // consecutive results that contradict state
-	reason error // of the last failure
+	reason error // the last failure
 }
 
 // state is the health of a peer.
 type state int
 
-// The states. An unknown peer is assumed healthy.
+// An endpoint in the state unknown is treated as healthy.
 const (
 	unknown state = iota
 	up
 	down
 )
 
-// count records one result and reports whether the peer went down or came up.
+// recordResult records one check, where a nil failure means success. It reports whether the endpoint went down or came back up. That
+// takes policy.Fall consecutive failures, or policy.Rise consecutive successes.
 func (p *probe) count(failure error) bool {
 	p.asked++
 	failing := failure != nil
 	if failing {
 		p.reason = failure
 	}
-	if failing == (p.state == down) {
+	if failing == (p.state == down) { // the result confirms the current state
 		p.streak = 0
 		if !failing {
 			p.state = up
@@ -114,7 +115,7 @@ func (q *queue) remove(p *probe) {
 	}
 }
 
-// next takes out the probe that is due, or gives nil.
+// popDue removes and returns the most overdue probe, or nil if none is due.
 func (q *queue) next(now time.Time) *probe {
 	if len(*q) == 0 || (*q)[0].due.After(now) {
 		return nil

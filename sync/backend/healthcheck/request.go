@@ -32,18 +32,19 @@ var (
 	errClosed      = errors.New("the connection was closed before the answer")
 	errNotHTTP     = errors.New("the answer is not HTTP/1")
 	errTooLong     = errors.New("the head of the answer is too long")
-	errNoResources = errors.New("this host lacks the means for a check") // says nothing about the peer
+	errNoResources = errors.New("this host lacks the means for a check") // a local shortage, which is not the endpoint's fault
 	errShutdown    = errors.New("checks end")
 )
 
-// wire runs checks over the network. net/http would cost three times as much to write one line and read one.
+// checkClient sends health checks to endpoints. It speaks HTTP by hand, because net/http would cost three times as much for such a
+// small exchange.
 type wire struct{ readers sync.Pool }
 
 func newWire() *wire {
 	return &wire{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
 }
 
-// check returns nil if the peer is healthy. It ends at the policy's timeout, or with ctx.
+// check returns nil if the endpoint is healthy. It gives up at the policy's timeout, or when ctx is cancelled.
 func (w *wire) check(ctx context.Context, address netip.AddrPort, p *policy) error {
 	if p.Port != 0 {
 		address = netip.AddrPortFrom(address.Addr(), p.Port)
@@ -63,12 +64,13 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 		return StableError(err)
 	}
 	defer func() {
-		_ = conn.SetLinger(0) // a reset: thousands of checks a minute leave no TIME_WAIT behind
+		_ = conn.SetLinger(0) // close with a TCP reset, so that thousands of checks per minute leave no sockets in TIME_WAIT
 		_ = conn.Close()
 	}()
 	if p.Protocol == model.ProtocolTCP {
 		return nil
 	}
+	// On cancellation, a deadline in the past interrupts any blocked read or write.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if err := conn.SetDeadline(deadline); err != nil {
@@ -84,7 +86,7 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 	return w.exchange(secure, address, p)
 }
 
-// exchange sends one request and judges the status of the final answer. Redirects are a status like any other.
+// exchange sends the request and checks the status of the response. It does not follow redirects.
 func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
 	if _, err := io.WriteString(conn, p.request(address)); err != nil {
 		return StableError(err)
@@ -100,12 +102,14 @@ func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) e
 	return p.checkStatus(status)
 }
 
-// ReadStatus returns the status of an HTTP/1 response, for a Config.Probe. It reads a limited number of bytes.
+// ReadStatus returns the status of an HTTP/1 response, and reads only a limited number of bytes. It is meant for implementations of
+// Config.Probe.
 func ReadStatus(from io.Reader) (int, error) {
 	return readStatus(bufio.NewReaderSize(from, readBuffer))
 }
 
-// readStatus reads the head of an answer to its end. Interim ones are skipped (RFC 9110 section 15.2); 101 was not asked for and is final.
+// readStatus reads a response up to the end of its headers, and returns its status. It skips 1xx responses (RFC 9110 section 15.2),
+// except 101, which is final.
 func readStatus(from *bufio.Reader) (int, error) {
 	left := maxHeaderBytes
 	for {
@@ -126,7 +130,7 @@ func readStatus(from *bufio.Reader) (int, error) {
 	}
 }
 
-// skipFields reads field lines up to the empty line that ends them (RFC 9112 section 5).
+// skipHeaders reads header lines up to the empty line that ends them (RFC 9112 section 5).
 func skipFields(from *bufio.Reader, left *int) error {
 	for {
 		line, err := readLine(from, left)
@@ -139,7 +143,8 @@ func skipFields(from *bufio.Reader, left *int) error {
 	}
 }
 
-// readLine gives a line without its end. Of one that is longer than the buffer only the beginning is looked at.
+// readLine returns a line without its line ending, and subtracts its length from bytesLeft. A line that is longer than the buffer is
+// consumed completely, but only its beginning is returned.
 func readLine(from *bufio.Reader, left *int) ([]byte, error) {
 	line, err := from.ReadSlice('\n')
 	*left -= len(line)
@@ -179,7 +184,7 @@ func parseStatusLine(line []byte) (int, bool) {
 	return status, err == nil && status >= 100
 }
 
-// StableError turns a network error into one whose text is the same each time.
+// StableError converts a network error into an error without varying details, so that a repeated failure always has the same message.
 func StableError(err error) error {
 	var timed interface{ Timeout() bool }
 	switch {

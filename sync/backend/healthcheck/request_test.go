@@ -18,7 +18,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// answering serves each connection with answer, and gives the address and the requests that came.
+// startRawServer starts a TCP server that reads the request headers of each connection, and then calls respond. It returns its
+// address, and a channel that receives the raw request.
 func answering(t *testing.T, answer func(conn net.Conn)) (netip.AddrPort, <-chan string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
@@ -67,10 +68,11 @@ func mustPolicy(t *testing.T, c model.HealthCheck) *policy {
 	return p
 }
 
+// Each case sends a raw response to an HTTP health check. want is the expected error message, or empty if the endpoint should be healthy.
 func TestAnswers(t *testing.T) {
 	for _, c := range []struct {
 		name, answer, want string
-		statuses           []model.StatusRange
+		statuses           []model.StatusRange // the statuses that count as healthy; the default is 200-399
 	}{
 		{name: "well", answer: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
 		{name: "HTTP/1.0, no reason, bare line feeds", answer: "HTTP/1.0 204\n\n"},
@@ -153,7 +155,7 @@ func TestConnections(t *testing.T) {
 	})
 }
 
-// closedPort gives an address on which nobody listens.
+// closedPort returns a loopback address that refuses connections.
 func closedPort(t *testing.T) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
@@ -164,6 +166,7 @@ func closedPort(t *testing.T) string {
 	return l.Addr().String()
 }
 
+// An HTTPS check accepts any certificate. It sends the configured host as SNI, unless that host is an IP address.
 func TestHTTPS(t *testing.T) {
 	var name, host string
 	status := http.StatusOK
@@ -172,7 +175,7 @@ func TestHTTPS(t *testing.T) {
 		w.WriteHeader(status)
 	}))
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	server.StartTLS() // with a certificate that nobody would trust
+	server.StartTLS() // uses an untrusted certificate
 	defer server.Close()
 	address := netip.MustParseAddrPort(server.Listener.Addr().String())
 	for _, c := range []struct{ host, wantName, wantHost string }{
@@ -222,7 +225,8 @@ func TestPolicies(t *testing.T) {
 	}
 }
 
-// FuzzReadStatus: whatever a peer answers, little is read of it, and a status is one.
+// For any response, readStatus must read a limited number of bytes, and return either an error or a valid status that occurs in the
+// response.
 func FuzzReadStatus(f *testing.F) {
 	for _, seed := range []string{"HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 100 \r\n\r\nHTTP/1.0 503\n\n", "HTTP/1.1 200 OK\r\n a\r\n", "HTTP/1.x 200"} {
 		f.Add(seed)

@@ -5,14 +5,16 @@ import "time"
 // tickInterval is how often the checker starts due checks and looks for stalls.
 const tickInterval = 25 * time.Millisecond
 
-// stalls measures how long this process did not run, because a signal stopped it or it got no CPU. A failure during a stall says nothing about
-// the peer. A suspended machine does not count, because Go's clock stops, too.
+// stallDetector measures how long this process did not run, for example because of SIGSTOP or a lack of CPU time. A health check that
+// times out during such a stall is not the endpoint's fault.
+// A suspended machine causes no stall, because Go's monotonic clock stops too.
 type stalls struct {
-	last  time.Time
-	total time.Duration // all time that was missed
+	last  time.Time     // time of the last call of observe; zero while paused
+	total time.Duration // sum of all stalls
 }
 
-// look returns the length of the stall since the last call. It must be called at least once a pulse.
+// observe returns the length of the stall since the last call, or 0. It must be called once per tickInterval, and treats a gap of more
+// than two intervals as a stall.
 func (s *stalls) look(now time.Time) time.Duration {
 	var missed time.Duration
 	if gap := now.Sub(s.last); !s.last.IsZero() && gap > 2*tickInterval {
@@ -23,8 +25,9 @@ func (s *stalls) look(now time.Time) time.Duration {
 	return missed
 }
 
-// pause keeps the time until the next pulse from counting as a stall.
+// pause keeps the time until the next call of observe from counting as a stall. The checker calls it when it stops ticking.
 func (s *stalls) pause() { s.last = time.Time{} }
 
-// voids reports whether stalls may have caused a check to time out. before is total at the start of the check.
+// mayExplainTimeout reports whether this process was stalled for at least a quarter of a check's timeout. totalAtStart is the value of
+// total when the check started.
 func (s *stalls) voids(before, timeout time.Duration) bool { return s.total-before >= timeout/4 }

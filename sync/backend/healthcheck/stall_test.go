@@ -22,29 +22,29 @@ import (
 	"headgate/internal/sorted"
 )
 
-// impatient is a check of which one is always on its way, and of which one failure is enough.
+// sensitiveCheck returns a health check that runs every 300 ms, and marks the endpoint as down after a single failure.
 func impatient(address string) sorted.List[*compose.Check] {
 	return sorted.Of(check("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
 	}, address))
 }
 
-// checkForever is the child of TestAStoppedProcessBlamesNobody: it prints a line when a verdict changes.
+// checkForever runs in the child process of the next test. It prints the endpoints that are down whenever that list changes.
 func checkForever(address string) {
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
 	c.Want(impatient(address))
 	for range c.Changed() {
-		fmt.Println("down:", downs(c)) // to the parent
+		fmt.Println("down:", downs(c))
 	}
 }
 
-// TestAStoppedProcessBlamesNobody stops a checker while a check is under way, for longer than its time-out. It must not
-// take the peer for dead when it goes on; and it must still see that one really fails.
+// The test freezes a checker process during a check, for longer than the check's timeout. When it resumes, it must not mark the
+// endpoint as down. It must still detect a real failure afterwards.
 func TestAStoppedProcessBlamesNobody(t *testing.T) {
 	var asked atomic.Int64
 	var failing atomic.Bool
-	answer := make(chan struct{}) // one for each request
+	answer := make(chan struct{}) // each value lets the server respond to one request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked.Add(1)
 		select {
@@ -56,7 +56,7 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	child := exec.CommandContext(t.Context(), os.Args[0]) //nolint:gosec // ourselves
+	child := exec.CommandContext(t.Context(), os.Args[0]) //nolint:gosec // runs this test binary
 	child.Env = append(os.Environ(), roleVariable+"=checker", "HEADGATE_TEST_HEALTH_ADDRESS="+server.Listener.Addr().String())
 	out, err := child.StdoutPipe()
 	if err != nil {
@@ -76,22 +76,22 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 	}()
 
 	for range 3 {
-		// A request is on its way; the process stops, and the answer comes when its time is long over.
+		// Wait until a new request arrives, and freeze the checker before it gets the response.
 		before := asked.Load()
 		for asked.Load() == before {
 			select {
-			case answer <- struct{}{}: // those before are answered in time
+			case answer <- struct{}{}: // respond to earlier requests in time
 			case line := <-lines:
 				t.Fatalf("before any stop: %s", line)
 			case <-time.After(time.Millisecond):
 			}
 		}
 		stop(t, child.Process.Pid)
-		<-time.After(time.Second) // more than the time-out passes for the one that is stopped
+		<-time.After(time.Second) // longer than the check's timeout
 		if err := child.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		for seen := asked.Load(); asked.Load() < seen+3; { // it goes on asking, and says nothing
+		for seen := asked.Load(); asked.Load() < seen+3; { // the checker must continue, and must print nothing
 			select {
 			case answer <- struct{}{}:
 			case line := <-lines:
@@ -108,20 +108,20 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 			continue
 		case line := <-lines:
 			if !strings.HasPrefix(line, "down: n/s/80 ") {
-				t.Errorf("it said %q", line)
+				t.Errorf("the checker printed %q", line)
 			}
 		case <-time.After(30 * time.Second):
-			t.Error("a peer that is ill is not seen")
+			t.Error("the failing endpoint was not detected")
 		}
 		break
 	}
 	_ = child.Process.Kill()
-	for range lines { // until its end
+	for range lines { // drain the channel, so that its goroutine exits
 		continue
 	}
 }
 
-// stop stops a process and returns when it has stopped.
+// freezeProcess sends SIGSTOP, and waits until the process is in the stopped state (T).
 func stop(t *testing.T, pid int) {
 	t.Helper()
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
@@ -138,8 +138,8 @@ func stop(t *testing.T, pid int) {
 	}
 }
 
-// BenchmarkTenThousandPeers measures what 10,000 peers cost that are checked every 10 s: one op is ten seconds, and
-// "%core" is the CPU time of the checker's process in them. The peers are a process of their own.
+// BenchmarkTenThousandPeers measures the CPU cost of checking 10,000 endpoints every 10 s. One iteration lasts ten seconds, and
+// "%core" is the share of one core that the checker uses. The endpoints are served by a separate process.
 func BenchmarkTenThousandPeers(b *testing.B) {
 	for _, protocol := range []model.Protocol{model.ProtocolHTTP, model.ProtocolTCP} {
 		b.Run(string(protocol), func(b *testing.B) { benchmarkPeers(b, 10_000, protocol) })
@@ -147,7 +147,7 @@ func BenchmarkTenThousandPeers(b *testing.B) {
 }
 
 func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
-	child := exec.CommandContext(b.Context(), os.Args[0]) //nolint:gosec // ourselves
+	child := exec.CommandContext(b.Context(), os.Args[0]) //nolint:gosec // runs this test binary
 	child.Env = append(os.Environ(), roleVariable+"=server", "HEADGATE_TEST_HEALTH_ADDRESS=0.0.0.0:0")
 	stderr, err := child.StderrPipe()
 	if err != nil {

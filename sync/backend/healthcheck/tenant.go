@@ -8,19 +8,20 @@ import (
 	"headgate/gateway/model"
 )
 
-// tenant is a namespace whose peers are checked. It may run only as many checks as there are free slots. So a single namespace gets half of
-// the slots, and however slow its peers are, another namespace finds a free one. Several busy namespaces get equal shares.
+// tenant tracks the health checks of one namespace, so that its slow endpoints cannot delay the checks of other namespaces.
+// Each running check occupies a slot. A namespace may start a check only while it uses fewer slots than are free. So one namespace
+// alone gets at most half of the slots, and several busy namespaces get equal shares while some slots stay free.
 type tenant struct {
 	name    string
 	running int
-	waiting queue // due checks beyond its share; empty unless some are running
+	waiting queue // due checks that exceed its share; always empty if running is 0
 }
 
-// slots is the total number of concurrent checks.
+// totalSlots returns the limit on concurrent checks of all namespaces together.
 func (c *Checker) slots() int { return 2 * c.concurrency }
 
-// tenantOf returns the namespace that a check counts against. If several share the probe, it is the least busy one, so that no namespace can
-// delay the check of another by asking for the same.
+// tenantOf returns the namespace that a check counts against. If upstreams of several namespaces share the probe, it picks the least
+// busy one. So a namespace cannot delay another's check by configuring the same check.
 func (w *scheduler) tenantOf(p *probe) *tenant {
 	var fewest *tenant
 	for id := range p.users {
@@ -42,7 +43,8 @@ func namespaceOf(id model.UpstreamID) string {
 	return name
 }
 
-// admit gives a due probe a slot, or queues it behind the running checks of its namespace.
+// acquireSlot gives a due probe a slot. If its namespace has used up its share, it puts the probe on the namespace's waiting list and
+// returns false.
 func (w *scheduler) admit(p *probe) bool {
 	t := w.tenantOf(p)
 	if t.running >= w.slots()-w.running {
@@ -56,13 +58,14 @@ func (w *scheduler) admit(p *probe) bool {
 	return true
 }
 
-// leave frees the slot of a probe, and requeues the probes that wait in its namespace.
+// releaseSlot frees the slot of a finished check. It moves waiting probes of the namespace back to the main queue, as far as its share
+// allows.
 func (w *scheduler) leave(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
 	w.running--
 	p.tenant = nil
-	// Without a running check, nothing would wake the waiting ones.
+	// If that was the namespace's last running check, move all of them, because no later call would do it.
 	for free := w.slots() - w.running - t.running; free > 0 || t.running == 0; free-- {
 		next := t.waiting.next(now)
 		if next == nil {
@@ -76,7 +79,7 @@ func (w *scheduler) leave(p *probe, now time.Time) {
 	}
 }
 
-// forget removes a probe from its queue.
+// dequeue removes a probe from the main queue or from its namespace's waiting list.
 func (w *scheduler) forget(p *probe) {
 	if p.held != nil {
 		p.held.waiting.remove(p)
@@ -86,7 +89,7 @@ func (w *scheduler) forget(p *probe) {
 	w.queue.remove(p)
 }
 
-// oldest is the earliest due time of a waiting check, or the zero time.
+// earliestDue returns the earliest due time of all checks that are not running, or the zero time if there is none.
 func (w *scheduler) oldest() time.Time {
 	var due time.Time
 	look := func(q queue) {

@@ -10,7 +10,7 @@ import (
 	"headgate/test/kit/script"
 )
 
-// manyPeers are peers of a network 10.N.0.0/16.
+// manyPeers returns count endpoint addresses in the network 10.<network>.0.0/16.
 func manyPeers(network, count int) []string {
 	var peers []string
 	for i := range count {
@@ -19,11 +19,12 @@ func manyPeers(network, count int) []string {
 	return peers
 }
 
-// TestSlowPeersOfOneNamespaceDelayNobodyElse: however many peers of a namespace let their checks run into a time-out, those of another one
-// are asked when they are due. So it stays when several do, and when one of them has the other one's peer checked as well.
+// The namespaces aaa and aab each have far more slow endpoints than the concurrency limit allows. The single endpoint of the namespace
+// shop must still be checked on time, although aaa checks the same endpoint.
+// These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port".
 func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 	inBubble(t, Config{Concurrency: 16}, func(c *Checker, s peersInPlay) {
-		s.Slow(8 * time.Second)
+		s.Slow(8 * time.Second) // every check takes this long
 		often := tcp()
 		often.Interval = 10 * time.Second
 		c.Want(sorted.Of(
@@ -35,6 +36,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		if len(asked) < 14 { // each takes 8 s, and the next one is due 10 s later
 			t.Errorf("the peer was asked %d times in five minutes, at %v", len(asked), asked)
 		}
+		// The total limit is twice Concurrency. Two busy namespaces get about a third of it each.
 		if _, most := s.Running(); most > 32 || most < 20 {
 			t.Errorf("%d checks at once", most)
 		}
@@ -49,7 +51,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 	})
 }
 
-// TestWaitingChecksAreForgotten: peers that nobody wants any more are not asked when a place is free at last.
+// If an endpoint is removed while its check waits for a free slot, that check must not run later.
 func TestWaitingChecksAreForgotten(t *testing.T) {
 	inBubble(t, Config{Concurrency: 2}, func(c *Checker, s peersInPlay) {
 		s.Slow(20 * time.Second)

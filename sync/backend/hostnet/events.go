@@ -16,23 +16,24 @@ import (
 )
 
 const (
-	// resync covers what causes no event, such as a new resolv.conf or a flushed neighbour table.
+	// resyncInterval catches changes that cause no netlink event, such as a new resolv.conf or a flushed neighbour table.
 	resync = 10 * time.Second
-	// retry is the wait after a pass that failed.
+	// retryDelay is the time until a failed callback is repeated.
 	retry = time.Second
-	// The pause between two passes grows with the number of routes, so that a routing daemon that never rests cannot keep a core busy.
+	// The pause between two callbacks grows with the number of routes, so that constant route changes cannot keep a CPU core busy.
 	minPause, pausePerRoute = 5 * time.Millisecond, 20 * time.Microsecond
 )
 
-// Events runs a function whenever a Reader may find something new.
+// Events is a netlink subscription that runs a callback whenever the host's links or routes may have changed.
 type Events struct {
 	reader *Reader
 	conn   *netlink.Conn
-	due    chan struct{} // capacity 1: many events need one pass
+	due    chan struct{} // capacity 1, so that a burst of events causes only one callback
 }
 
-// Subscribe listens to links and routes of the caller's network namespace. Links are needed because IPv4 routes vanish with theirs
-// without an event. Addresses are not: each usable one has a local route, and VIPs would report each refresh of their lifetime.
+// Subscribe subscribes to link and route events in the caller's network namespace.
+// Link events are needed because the kernel sends no event for IPv4 routes that vanish with their link. Address events are not needed,
+// because every usable address has a local route. They would also fire each time a virtual IP's lifetime is refreshed.
 func (r *Reader) Subscribe() (*Events, error) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE})
 	if err != nil {
@@ -42,12 +43,13 @@ func (r *Reader) Subscribe() (*Events, error) {
 }
 
 // Close ends the subscription. It may be called again.
-func (e *Events) Close() { _ = e.conn.Close() } // nothing was written
+func (e *Events) Close() { _ = e.conn.Close() } // a read-only socket loses no data on close
 
-// Trigger asks for a pass. It never blocks.
+// Trigger makes Run call its callback soon. It never blocks.
 func (e *Events) Trigger() { wakeup.Send(e.due) }
 
-// Run calls pass at once, after changes and periodically, until ctx ends. A pass that returns false is repeated soon.
+// Run calls onChange immediately, after each change, and periodically, until ctx is cancelled. If onChange returns false, it is
+// retried after retryDelay.
 func (e *Events) Run(ctx context.Context, pass func() bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.listen(ctx) })
@@ -84,7 +86,8 @@ func (e *Events) listen(ctx context.Context) error {
 	return nil
 }
 
-// matters is false for routes of other tables, and for those that come and go with a VIP.
+// isRelevant reports whether an event should trigger the callback. It ignores routes outside the main and local tables, and the local
+// routes that appear and disappear when a virtual IP moves.
 func (e *Events) matters(m netlink.Message) bool {
 	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE || len(m.Data) < unix.SizeofRtMsg {
 		return true
@@ -92,7 +95,7 @@ func (e *Events) matters(m netlink.Message) bool {
 	if table := nl.DeserializeRtMsg(m.Data).Table; table != unix.RT_TABLE_LOCAL {
 		return table == unix.RT_TABLE_MAIN
 	}
-	attributes, _ := nl.ParseRouteAttr(m.Data[unix.SizeofRtMsg:]) // what cannot be read may matter
+	attributes, _ := nl.ParseRouteAttr(m.Data[unix.SizeofRtMsg:]) // an unparsable event counts as relevant
 	for _, a := range attributes {
 		if a.Attr.Type == unix.RTA_DST {
 			return !e.reader.vips[Addr(a.Value)]

@@ -1,5 +1,6 @@
-// Package hostnet reads the links, addresses and routes of this host into a reach.Host, and reports when they change. It needs no
-// capability and changes nothing. The daemon plans with it, and the VIP process checks with it what it is asked for.
+// Package hostnet reads the links, addresses and routes of this host, and reports when they change. It needs no capabilities and
+// modifies nothing. The daemon uses the result to plan how to reach pods. The VIP process, which installs the routes, uses it to
+// validate the daemon's requests.
 package hostnet
 
 import (
@@ -17,15 +18,16 @@ import (
 	"headgate/gateway/reach"
 )
 
-// Protocol marks the routes that headgate makes: `ip route show proto 171`. Neither the kernel nor iproute2 assigns the number.
+// Protocol marks the routes that headgate installs; list them with `ip route show proto 171`. Neither the kernel nor iproute2 uses
+// this number.
 const Protocol netlink.RouteProtocol = 171
 
-// State is one reading of the kernel.
+// State is a snapshot of the host's network configuration.
 type State struct {
 	reach.Host
 	// Links are all interfaces, by index.
 	Links map[int]netlink.Link
-	// Own are the routes of the main table that carry Protocol.
+	// Own are the routes in the main table that headgate has installed.
 	Own []netlink.Route
 }
 
@@ -36,10 +38,11 @@ type Reader struct {
 
 	vips   map[netip.Addr]bool
 	rest   func()
-	listed int // routes, in the last reading
+	listed int // number of routes that the last Read has found
 }
 
-// Open makes a Reader that leaves out the VIPs. It calls rest between small pieces of work that may be many.
+// Open returns a Reader that ignores the given virtual IP addresses, because they move between hosts. The Reader calls yield for each
+// route and each batch of events, so that the caller can pause long-running work.
 func Open(vips []netip.Addr, rest func()) (*Reader, error) {
 	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -66,9 +69,9 @@ func Read(vips []netip.Addr) (reach.Host, error) {
 	return s.Host, err
 }
 
-// Read returns a complete state or an error, never a part.
+// Read returns the complete state or an error, never a partial state.
 func (r *Reader) Read() (State, error) {
-	const tries = 10 // the kernel interrupts a listing whose subject changes meanwhile
+	const tries = 10 // the kernel interrupts a dump if its content changes meanwhile
 	for try := 1; ; try++ {
 		s, err := r.read()
 		if try == tries || !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -100,16 +103,16 @@ func (r *Reader) read() (State, error) {
 			return State{}, fmt.Errorf("list routes: %w", err)
 		}
 	}
-	// With systemd-resolved the first file names only its stub.
+	// With systemd-resolved, /etc/resolv.conf lists only the local stub. The real servers are in the second file.
 	v.Resolvers = resolvers("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
 	return v.sorted(), nil
 }
 
-// resolvers lists the name servers on other hosts in files of the format resolv.conf(5).
+// remoteNameservers returns the name servers in the given resolv.conf(5) files, except loopback and link-local ones.
 func resolvers(paths ...string) []netip.Addr {
 	var list []netip.Addr
 	for _, path := range paths {
-		text, _ := os.ReadFile(path) // a missing file names none
+		text, _ := os.ReadFile(path) // a missing file counts as empty
 		for line := range strings.Lines(string(text)) {
 			if words := strings.Fields(line); len(words) > 1 && words[0] == "nameserver" {
 				if a, err := netip.ParseAddr(words[1]); err == nil && a.IsGlobalUnicast() {

@@ -8,10 +8,10 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TunnelPrefix begins the names of headgate's VXLAN devices. Their alias is the interface that they run over.
+// TunnelPrefix is the name prefix of headgate's VXLAN devices. Each device's alias holds the name of its underlying interface.
 const TunnelPrefix = "hgvx"
 
-// Links lists the interfaces, and headgate's tunnels by the interface that they run over.
+// Links returns all network interfaces. tunnels maps the name of an interface to the names of headgate's VXLAN devices that run over it.
 func Links() (links []net.Interface, tunnels map[string][]string, err error) {
 	all, err := netlink.LinkList()
 	if err != nil {

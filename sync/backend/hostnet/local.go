@@ -13,7 +13,7 @@ func IsLocal(a netip.Addr) bool {
 	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
 }
 
-// SourceFor returns the address from which this host sends to another; the zero value if there is no route.
+// SourceFor returns the source address that this host uses for a destination, or the zero value if there is no route.
 func SourceFor(a netip.Addr) (source netip.Addr) {
 	if routes, err := netlink.RouteGet(a.AsSlice()); err == nil && len(routes) > 0 {
 		source, _ = netip.AddrFromSlice(routes[0].Src)

@@ -11,11 +11,12 @@ import (
 	"headgate/gateway/reach"
 )
 
-// view turns what the kernel lists into a State: first the links, then the addresses, then the routes.
+// stateBuilder assembles a State from netlink dumps. It must get the links first, then the addresses, and then the routes.
+// It leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
 type view struct {
 	State
 	vips    map[netip.Addr]bool
-	sources map[int][]netip.Addr // by link, the best one first
+	sources map[int][]netip.Addr // usable source addresses by link index, the preferred one first
 }
 
 func newView(links []netlink.Link, vips map[netip.Addr]bool) *view {
@@ -48,6 +49,7 @@ func (v *view) addAddresses(addresses []netlink.Addr) {
 	}
 }
 
+// addNetwork records a directly connected network, unless it is on loopback or already known.
 func (v *view) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
 	link := v.Links[index]
 	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || v.connected(prefix, link.Attrs().Name) {
@@ -65,7 +67,7 @@ func (v *view) connected(prefix netip.Prefix, iface string) bool {
 func (v *view) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
 	switch {
-	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback():
+	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback(): // ignored
 	case len(r.MultiPath) > 0:
 		for _, hop := range r.MultiPath {
 			r.LinkIndex = hop.LinkIndex
@@ -80,6 +82,7 @@ func (v *view) addRoute(r netlink.Route) {
 	}
 }
 
+// addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
 func (v *view) addForeign(to netip.Prefix, r netlink.Route) {
 	f := reach.ForeignRoute{To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST}
 	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
@@ -94,20 +97,21 @@ func (v *view) addForeign(to netip.Prefix, r netlink.Route) {
 		v.Defaults = append(v.Defaults, f)
 	case f.Via.IsValid() || f.Discards:
 		v.Routes = append(v.Routes, f)
-	case v.connected(to, f.Interface):
+	case v.connected(to, f.Interface): // already known as a connected network
 	case to.Contains(f.Source):
-		// DHCPv6 gives a /128, and the network comes from a router advertisement.
+		// This is a connected network that no address shows: DHCPv6 assigns a /128, and a router advertisement adds the network.
 		if !to.IsSingleIP() {
 			v.addNetwork(to, r.LinkIndex, f.Source)
 		}
 	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !f.Source.IsValid()), v.vips[Addr(r.Src)]:
-		// The network of a VIP, or of an address that cannot be used yet.
+		// Ignore the network of a VIP, or of an address that is not usable yet.
 	default:
 		v.Routes = append(v.Routes, f)
 	}
 }
 
-// source prefers the route's own source, then the address in the gateway's network, then any of the link.
+// sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
+// host's address in the gateway's network, then an address within the destination, and last any address of the link.
 func (v *view) source(f reach.ForeignRoute, r netlink.Route) netip.Addr {
 	if own := Addr(r.Src); own.IsGlobalUnicast() && !v.vips[own] {
 		return own
@@ -135,14 +139,15 @@ func (v *view) sorted() State {
 	slices.SortFunc(v.Networks, func(a, b reach.Network) int {
 		return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Interface, b.Interface))
 	})
-	// Among equal routes the kernel prefers the one that it lists first.
+	// Sort stably, because among equal routes the kernel prefers the one that it lists first.
 	order := func(a, b reach.ForeignRoute) int { return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Metric, b.Metric)) }
 	slices.SortStableFunc(v.Routes, order)
 	slices.SortStableFunc(v.Defaults, order)
 	return v.State
 }
 
-// moves recognizes the service addresses, which no configuration lists, by the way in which the VIP process adds them.
+// isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in vips. headgate adds
+// them as single, non-permanent addresses with noprefixroute, either on loopback or with a lifetime of at most a minute.
 func moves(a netlink.Addr) bool {
 	const loopbackIndex, longestSeconds = 1, 60
 	return Prefix(a.IPNet).IsSingleIP() && a.Flags&(unix.IFA_F_NOPREFIXROUTE|unix.IFA_F_PERMANENT) == unix.IFA_F_NOPREFIXROUTE &&
