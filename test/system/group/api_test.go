@@ -18,7 +18,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// apiFault is what a mock API server does to the requests of one host.
+// apiFault selects how the mock API server fails the requests of one edge host.
 type apiFault int
 
 const (
@@ -29,7 +29,7 @@ const (
 	stallsReads           // only /readyz responds
 )
 
-// mockAPI is a read-only API server with lists and watches. Unlike a real one, it can fail for a single host.
+// mockAPI is a read-only Kubernetes API server that supports lists and watches. Unlike a real server, it can fail for a single edge host.
 type mockAPI struct {
 	lab     *lab
 	name    string
@@ -45,6 +45,7 @@ type watchEvent struct {
 	Object *unstructured.Unstructured `json:"object"`
 }
 
+// mockKinds maps the resource name in a URL to its kind.
 var mockKinds = map[string]string{
 	"ingresses": "Ingress", "ingressclasses": "IngressClass", "services": "Service", "endpointslices": "EndpointSlice",
 	"secrets": "Secret", "nodes": "Node", "namespaces": "Namespace",
@@ -66,6 +67,7 @@ func (m *mockAPI) kubeconfig() string {
 func (m *mockAPI) apply(manifests ...string)  { m.record("MODIFIED", manifests) }
 func (m *mockAPI) remove(manifests ...string) { m.record("DELETED", manifests) }
 
+// recordEvents appends a watch event for each object in the manifests. UIDs include the server's name, so that they differ between mocks.
 func (m *mockAPI) record(eventType string, manifests []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,12 +108,12 @@ func (m *mockAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case fault == unavailable, fault == notReady && r.URL.Path == "/readyz":
 		w.WriteHeader(http.StatusServiceUnavailable)
-	case r.URL.Path == "/readyz":
+	case r.URL.Path == "/readyz": // 200 with an empty body
 	case fault == stallsReads:
 		<-r.Context().Done()
 	case kind == "":
 		w.WriteHeader(http.StatusNotFound)
-	case query.Has("sendInitialEvents"): // the client falls back to a list
+	case query.Has("sendInitialEvents"): // rejecting streaming lists makes the client send an ordinary list request
 		w.WriteHeader(http.StatusBadRequest)
 	case query.Has("watch"):
 		m.watch(w, r, kind)
@@ -120,6 +122,7 @@ func (m *mockAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// writeList responds with the latest version of each object of a kind, leaving out deleted objects.
 func writeList(w http.ResponseWriter, r *http.Request, kind string, events []watchEvent) {
 	newest := map[string]watchEvent{}
 	for _, e := range events {
@@ -142,6 +145,7 @@ func writeList(w http.ResponseWriter, r *http.Request, kind string, events []wat
 	_ = json.NewEncoder(w).Encode(list)
 }
 
+// watch streams the events after the request's resourceVersion. It polls for new events every 200 ms.
 func (m *mockAPI) watch(w http.ResponseWriter, r *http.Request, kind string) {
 	sent, _ := strconv.Atoi(r.URL.Query().Get("resourceVersion"))
 	for {

@@ -12,6 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Two edge hosts share a virtual IP address (VIP). Crashes of an nginx worker must not move the VIP to the partner.
+// When the partner goes down, `headgate status` on the owner must name it, but still exit with 0.
 func TestCrashesMoveNoAddressAndALostPartnerIsNamed(t *testing.T) {
 	l := newLab(t, 2)
 	owner, partner := l.hosts[0], l.hosts[1]
@@ -25,6 +27,7 @@ func TestCrashesMoveNoAddressAndALostPartnerIsNamed(t *testing.T) {
 	t.Log("the only worker of the owner is killed three times")
 	owner.ProxyIsKilled = true
 	before := takeoversByPartner()
+	// awaitWorkerAfter waits until the status shows that many crashes and a running worker, and returns the worker's PID.
 	awaitWorkerAfter := func(crashes uint64) (pid int) {
 		return owner.Await(t, "a new worker reports", func(s admin.Status) bool {
 			return s.Proxy.WorkerCrashes == crashes && len(s.Proxy.Workers) == 1
@@ -40,7 +43,7 @@ func TestCrashesMoveNoAddressAndALostPartnerIsNamed(t *testing.T) {
 
 	t.Log("the partner is unplugged")
 	partner.Namespace.Down(t, "eth0")
-	owner.Await(t, "it misses its partner", func(s admin.Status) bool { return s.Conditions.Has(health.MemberDown) })
+	owner.Await(t, "the owner reports that its partner is down", func(s admin.Status) bool { return s.Conditions.Has(health.MemberDown) })
 	output, err := owner.Gateway.Command("status").Output()
 	if err != nil || !strings.Contains(string(output), "NEEDS ATTENTION") || !strings.Contains(string(output), "- b is down: ") {
 		t.Errorf("status ends with %v:\n%s", err, output)

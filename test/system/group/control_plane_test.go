@@ -20,10 +20,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// controlPlaneNode responds with its name on the ports 6443 and 9345.
+// controlPlaneNode is a fake Kubernetes control-plane node. It responds with its name on port 6443 (the API server) and on port 9345
+// (RKE2's supervisor).
 type controlPlaneNode struct {
 	*labhost.Host
-	unready atomic.Bool
+	unready atomic.Bool // if true, /readyz returns 500
 }
 
 func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address netip.Addr) *controlPlaneNode {
@@ -50,6 +51,8 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 	return n
 }
 
+// Edge hosts can load-balance a cluster's API servers on a virtual IP address (VIP). The VIP process must do that on its own, without
+// headgate's daemon and nginx, including the health checks and the failover between the edge hosts.
 func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	t.Parallel()
 	l := hosts.New(t)
@@ -61,6 +64,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	api := "https://" + vip + ":6443/"
 	// The client is on a control-plane node, so some of its connections lead back to that node.
 	client := httpclient.Client{Dial: first.Dial, Timeout: 2 * time.Second}
+	// awaitBackends waits until 20 requests to the URL reach exactly the wanted nodes.
 	leadsTo := func(url, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -86,12 +90,12 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	for _, edge := range edges {
 		edge.StopVIP()
 		edge.StopProxy()
-		product.Replace(t, edge.RuntimeDir+"/nginx.pid", "") // the cleanup of the lab reads it
+		product.Replace(t, edge.RuntimeDir+"/nginx.pid", "") // the lab's cleanup needs this file to exist
 	}
 	second.unready.Store(true)
 	edges[0].StartVIP()
 	leadsTo(api, "cp1")
-	leadsTo("http://"+vip+":9345/", "cp1 cp2")
+	leadsTo("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
 	product.Mentions(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
 
 	edges[1].StartVIP()
@@ -100,7 +104,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	second.unready.Store(false)
 	leadsTo(api, "cp1 cp2")
 
-	// No server is ready. The one that still accepts connections is better than the dead one.
+	// If no server is ready, traffic must go to the server that still accepts connections.
 	first.unready.Store(true)
 	l.LAN.Cut(t, second.Namespace, "eth0")
 	product.Until(t, "both API servers count as down", func() bool {

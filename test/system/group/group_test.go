@@ -21,9 +21,11 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Three edge hosts must behave like one gateway for rate limits, TLS sessions, session affinity and traffic statistics.
+// They must also report when the configuration of one host differs.
 func TestThreeHosts(t *testing.T) {
 	l := newLab(t, 3)
-	awaitDifferences := l.differ()
+	awaitDifferences := l.differ() // called first, because differences are reported with a delay
 	l.rates()
 	l.tickets(l.hosts[0], l.hosts[1:]...)
 	l.cookiesAndHashes()
@@ -31,16 +33,19 @@ func TestThreeHosts(t *testing.T) {
 	awaitDifferences()
 }
 
-// flush returns once the other hosts have got what the first one has sent, unless a message was lost.
+// awaitReplication sends a counted request to the first host, and waits until the other hosts know of it.
+// All earlier updates from the first host have then arrived too, unless a message was lost.
 func (l *lab) flush() {
 	c := l.newClient()
 	c.use(l.hosts[0].Address, 1)
 	c.isCountedBy(l.hosts[1:]...)
 }
 
+// checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
+// applies to the whole group (the Ingresses "rate" and "annotated"), and admit it if each host counts separately ("own").
 func (l *lab) rates() {
 	for name, want := range map[string]int{"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK} {
-		product.Eventually(l.t, func() error { // a busy machine may lose a message, or outlast the period
+		product.Eventually(l.t, func() error { // retry, because a busy machine may lose an update or exceed the limit's period
 			c := l.newClient()
 			for range 2 {
 				if got := c.get(l.hosts[0].Address, name); got.Status != http.StatusOK {
@@ -58,12 +63,12 @@ func (l *lab) rates() {
 	}
 }
 
-// tickets has a session begin on one host, and go on on the others.
+// checkTLSResumption starts a TLS session on one host. The other hosts must accept its session ticket.
 func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		product.Eventually(l.t, func() error {
 			c := l.newClient()
-			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)} // the certificate is the test's own
+			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
 			c.get(first.Address, "hash")
 			for _, h := range append(others, first) {
 				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.Status != http.StatusOK {
@@ -75,8 +80,10 @@ func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
 	}
 }
 
+// checkCookieAndHashAffinity checks that all hosts send a client to the same pod, with affinity cookies and with consistent hashing.
 func (l *lab) cookiesAndHashes() {
 	for _, name := range []string{"cookie", "persistent", "hash"} {
+		// Try at least eight clients, and continue until each pod has got one.
 		for seen := map[string]int{}; len(seen) < len(l.pods) || seen[l.pods[0]]+seen[l.pods[1]] < 8; {
 			c := l.newClient()
 			first := c.get(l.hosts[0].Address, name)
@@ -93,7 +100,7 @@ func (l *lab) cookiesAndHashes() {
 	}
 }
 
-// traffic is sent to two hosts, and looked at on the third.
+// checkGroupTrafficStats sends requests for an unknown hostname to two hosts. The third host's statistics for the group must include them.
 func (l *lab) traffic() {
 	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
 	product.Eventually(l.t, func() error {
@@ -111,7 +118,10 @@ func (l *lab) traffic() {
 		}
 		unknown := func(t traffic.Traffic) uint64 {
 			at := slices.IndexFunc(t.Busiest, func(r traffic.RouteFigures) bool { return r.Object == "" })
-			return append([]traffic.RouteFigures{{}}, t.Busiest...)[at+1].Requests
+			if at < 0 {
+				return 0
+			}
+			return t.Busiest[at].Requests
 		}
 		if own, ofB, sum := unknown(all.Traffic), unknown(one.GroupTraffic.Traffic), unknown(all.GroupTraffic.Traffic); own != 0 || ofB == 0 || sum <= ofB {
 			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", own, ofB, sum)
@@ -126,7 +136,8 @@ func (l *lab) traffic() {
 	}
 }
 
-// differ changes the last host. The others must name it, and nothing else: not each other, and not the keys in which all hosts differ.
+// makeLastHostDiffer changes the settings and manifests of host c. The returned function waits until hosts a and c report exactly the
+// expected differences. Settings that always differ between hosts must not be reported.
 func (l *lab) differ() (await func()) {
 	c := l.hosts[2]
 	product.Replace(l.t, c.Config, product.Read(l.t, c.Config)+"maxBodySize: 1MiB\nhealthChecks: {concurrency: 7}\nlossGuard: {share: 60}\n")
@@ -155,7 +166,8 @@ func (l *lab) differ() (await func()) {
 	}
 }
 
-// A new pod takes no client that another host has bound.
+// checkClientIPAffinity binds clients to a pod through the first host, and then adds a second pod.
+// The second host must keep sending those clients to the first pod.
 func (l *lab) clientAddresses() {
 	sticky := product.Service{Name: "sticky", Spec: "sessionAffinity: ClientIP"}
 	product.Eventually(l.t, func() error { // a busy machine may lose a message
@@ -177,6 +189,7 @@ func (l *lab) clientAddresses() {
 	product.Until(l.t, "new clients get the new pod", func() bool { return l.newClient().get(l.hosts[1].Address, "sticky").Body == l.pods[1] })
 }
 
+// The request counts of a shared quota must stay exact across key rotations, a killed daemon, and the loss of one host's state.
 func TestAPairThatRestarts(t *testing.T) {
 	l := newLab(t, 2)
 	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
@@ -189,7 +202,7 @@ func TestAPairThatRestarts(t *testing.T) {
 		c.isCountedBy(a, b)
 	}
 
-	t.Log("a daemon is away")
+	t.Log("a daemon is down")
 	c.use(a.Address, 10)
 	a.Kill()
 	c.use(a.Address, 10)
@@ -206,6 +219,8 @@ func TestAPairThatRestarts(t *testing.T) {
 	l.tickets(a, b)
 }
 
+// The counts must survive a move of the virtual IP address (VIP). During a network partition, each host must keep counting, and
+// afterwards the counts must add up.
 func TestAPairThatIsCutApart(t *testing.T) {
 	l := newLab(t, 2)
 	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
@@ -224,7 +239,7 @@ func TestAPairThatIsCutApart(t *testing.T) {
 			t.Errorf("%s counts from %d to %d", h.Name, before, after)
 		}
 	}
-	a.Await(t, "it misses b", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
+	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
 	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
 	c.isCountedBy(a, b, a)
 }

@@ -1,4 +1,5 @@
-// Package group_test has several edge hosts act as one: in their limits, sessions, traffic figures and status.
+// Package group_test checks that a group of edge hosts behaves like one gateway. The hosts share rate limits, sessions and traffic
+// statistics, and the healthiest host holds their virtual IP address (VIP).
 package group_test
 
 import (
@@ -27,8 +28,8 @@ func TestMain(m *testing.M) {
 
 const (
 	podPort = 7000
-	quota   = 1_000_000
-	// The test names each client in X-Forwarded-For.
+	quota   = 1_000_000 // requests per client and month; so high that the tests can use it as a counter
+	// The hosts trust X-Forwarded-For, so that one test process can simulate many client IPs.
 	settings = `trustedProxies: [10.77.0.0/16]
 useForwardedHeaders: true
 sslRedirect: false
@@ -36,15 +37,16 @@ limitScope: group
 tls: {sessionTickets: true}`
 )
 
+// lab is a test network with running edge hosts and two pods.
 type lab struct {
 	*hosts.Lab
 	t       *testing.T
 	hosts   []*hosts.Host
-	pods    []string
+	pods    []string // "IP:port" of each pod, which is also the body of its responses
 	clients atomic.Uint32
 }
 
-// newLab returns once all hosts serve, and have compared themselves with each other.
+// newLab starts the hosts. It returns once they all serve the test Ingresses and have exchanged their state with each other.
 func newLab(t *testing.T, count int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
@@ -71,7 +73,7 @@ func newLab(t *testing.T, count int) *lab {
 	return l
 }
 
-// write gives all hosts a file of manifests.
+// writeManifests writes a manifest file on all hosts, and waits until they have applied it.
 func (l *lab) write(name string, manifests ...string) {
 	for _, h := range l.hosts {
 		h.Write(name, manifests...)
@@ -81,7 +83,7 @@ func (l *lab) write(name string, manifests ...string) {
 	}
 }
 
-// ingress serves NAME.example.com. Annotations without a domain are those of ingress-nginx.
+// ingress returns an Ingress for NAME.example.com. Annotations that do not start with "headgate.io/" get the prefix of ingress-nginx.
 func ingress(name, service string, annotations ...string) string {
 	for i, a := range annotations {
 		if !strings.HasPrefix(a, "headgate.io/") {
@@ -98,18 +100,19 @@ spec:
 `, name, service, strings.Join(annotations, ", "))
 }
 
+// rateLimitedIngress returns an Ingress together with an EdgePolicy that sets a rate limit for it.
 func limited(name, limit string) string {
 	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {limits: [%s]}}\n---\n", name, limit) +
 		ingress(name, "app", "headgate.io/policies: "+name)
 }
 
-// client is one that no host has seen.
+// client is a simulated HTTP client with a unique IP address, so that it starts with unused limits.
 type client struct {
 	t       *testing.T
 	address string
 	cookie  string
-	tls     *tls.Config // nil: it speaks plain HTTP
-	counted int         // its requests for the quota
+	tls     *tls.Config // nil for plain HTTP
+	counted int         // the number of requests that it has sent to the Ingress "quota"
 }
 
 func (l *lab) newClient() *client {
@@ -117,7 +120,7 @@ func (l *lab) newClient() *client {
 	return &client{t: l.t, address: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
 }
 
-// get asks for NAME.example.com over a new connection.
+// get requests NAME.example.com from an address, over a new connection.
 func (c *client) get(at netip.Addr, name string) httpclient.Response {
 	c.t.Helper()
 	scheme := "http://"
@@ -129,7 +132,7 @@ func (c *client) get(at netip.Addr, name string) httpclient.Response {
 	}).Must(c.t)
 }
 
-// use sends requests for the quota, and returns how many the host has counted after the last.
+// useQuota sends requests to the Ingress "quota". It returns the client's total usage, as the last response reports it.
 func (c *client) use(at netip.Addr, requests int) (used int) {
 	c.t.Helper()
 	for range requests {
@@ -143,7 +146,7 @@ func (c *client) use(at netip.Addr, requests int) (used int) {
 	return used
 }
 
-// isCountedBy waits until each host knows of all requests for the quota. None may ever know of more.
+// awaitCountedBy waits until each host has counted all of the client's quota requests. The test fails if a host counts too many.
 func (c *client) isCountedBy(group ...*hosts.Host) {
 	c.t.Helper()
 	for _, h := range group {

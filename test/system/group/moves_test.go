@@ -24,11 +24,12 @@ import (
 	"headgate/vip/speaker"
 )
 
-// longerThanAMove exceeds the 5 s for which an owner waits before it hands over.
+// noMoveWindow is how long a test watches to show that a VIP does not move. An owner waits 5 s before it hands a VIP over.
 const longerThanAMove = 8 * time.Second
 
-// TestAddressMovesOnlyToABetterHost runs pairs of real hosts against mock API servers. The cases mostly wait for the product's timers,
-// so they all run at the same time, whatever -parallel says.
+// TestAddressMovesOnlyToABetterHost checks that the virtual IP address (VIP) of two edge hosts moves if, and only if, the other host
+// has a more accurate view of the cluster. Each case runs two real hosts against mock API servers.
+// The cases mostly wait for headgate's timers, so they all run concurrently, regardless of -parallel.
 func TestAddressMovesOnlyToABetterHost(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup
@@ -46,7 +47,8 @@ func TestAddressMovesOnlyToABetterHost(t *testing.T) {
 	running.Wait()
 }
 
-// pair is two hosts that read the cluster blue. Host a has the higher priority, and owns the VIP.
+// pair is two edge hosts and two mock clusters. At first, both hosts read only the cluster blue, and host a holds the VIP because it
+// has the higher priority. The pod of each cluster responds with the cluster's name.
 type pair struct {
 	*lab
 	a, b        *hosts.Host
@@ -59,7 +61,7 @@ func site(name string) string {
   http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`, name)
 }
 
-// sites has enough routes for the loss guard to hold them.
+// siteIngresses returns enough Ingresses to trigger the loss guard, which keeps serving routes when many of them vanish at once.
 func sites() (manifests []string) {
 	for i := range 12 {
 		manifests = append(manifests, site(fmt.Sprint("site", i)))
@@ -103,6 +105,7 @@ func (p *pair) rollOut(api *mockAPI, body string) {
 	api.apply(product.Service{Name: "app"}.At(pod.Addr().String()))
 }
 
+// addGreenCluster makes the given hosts read the cluster green in addition to blue.
 func (p *pair) addGreen(to ...*hosts.Host) {
 	p.green.apply(sites()...)
 	for _, h := range to {
@@ -115,6 +118,7 @@ func (p *pair) addGreen(to ...*hosts.Host) {
 
 func vipSocket(h *hosts.Host) string { return filepath.Join(h.RuntimeDir, "vip", "vip.sock") }
 
+// checkOwner returns an error unless the host holds the VIP and a request to the VIP gets the given body.
 func (p *pair) checkOwner(h *hosts.Host, body string) error {
 	s, err := vipclient.Ask(p.t.Context(), vipclient.Paths{Socket: vipSocket(h)})
 	if err != nil {
@@ -136,7 +140,7 @@ func (p *pair) awaitOwner(h *hosts.Host, body string) {
 	p.t.Logf("%s serves %q after %.1f s", h.Name, body, time.Since(began).Seconds())
 }
 
-// keepsOwner fails if the VIP moves, or if a single request gets another response.
+// requireOwnerStays fails the test if the VIP moves within noMoveWindow, or if any response has a different body.
 func (p *pair) keepsOwner(h *hosts.Host, body string) {
 	p.t.Helper()
 	for began := time.Now(); time.Since(began) < longerThanAMove; <-time.After(200 * time.Millisecond) {
@@ -149,6 +153,8 @@ func (p *pair) awaitDegraded(h *hosts.Host, code health.Code) {
 	h.Await(p.t, string(code), func(s admin.Status) bool { return s.AllConditions().Degrading().CountByCode()[code] > 0 })
 }
 
+// awaitFact waits until the host's health grade lists a fact, which is a reason for a lower grade.
+// For example, grade.Source means that the host cannot read a cluster.
 func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	p.t.Helper()
 	product.Until(p.t, h.Name+" has the fact "+string(fact), func() bool {
@@ -157,6 +163,7 @@ func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	})
 }
 
+// Traffic is shifted to the cluster green while host a is down. Host a must not take the VIP back until it knows that cluster.
 func missedChangeOfCluster(p *pair) {
 	p.a.StopVIP()
 	p.a.Stop()
@@ -172,6 +179,8 @@ func missedChangeOfCluster(p *pair) {
 	p.awaitOwner(p.a, "green")
 }
 
+// Host a gets the kubeconfig of another cluster. It must refuse that file until an explicit reload, and then give up the VIP.
+// It gets the VIP back only when the administrator accepts the new cluster.
 func wrongKubeconfig(p *pair) {
 	product.Replace(p.t, p.a.Path("kubeconfig"), p.green.kubeconfig())
 	p.a.Await(p.t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "names another cluster") })
@@ -181,7 +190,8 @@ func wrongKubeconfig(p *pair) {
 	p.a.Run("reload")
 	p.awaitDegraded(p.a, health.WrongCluster)
 	p.awaitOwner(p.b, "new")
-	product.Mentions(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") }) // the first call accepts the loss
+	// This repeats the command, because the first call only accepts the loss of the routes.
+	product.Mentions(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	p.blue.set(unavailable, p.b)
 	p.awaitFact(p.b, grade.Source)
 	p.keepsOwner(p.b, "new")
@@ -192,6 +202,8 @@ func wrongKubeconfig(p *pair) {
 	p.awaitDegraded(p.b, health.WrongCluster)
 }
 
+// The cluster comes back empty after an outage. Host a keeps serving the old routes, while host b loses its state and has none.
+// The VIP must stay on host a, even across a restart of its daemon.
 func emptyCluster(p *pair) {
 	p.blue.set(unavailable, p.hosts...)
 	p.awaitDegraded(p.a, health.SourceUnreadable)
@@ -206,12 +218,13 @@ func emptyCluster(p *pair) {
 	p.b.StartVIP()
 	p.awaitDegraded(p.b, health.RoutesMissing)
 	p.a.Stop()
-	p.awaitFact(p.a, grade.DaemonLost) // after that, the next daemon gets no grace
+	p.awaitFact(p.a, grade.DaemonLost) // waits out the grace period for a daemon restart
 	p.a.LaunchDaemon()
 	p.awaitDegraded(p.a, health.DeletionHeld)
 	p.keepsOwner(p.a, "blue")
 }
 
+// If only its watches stall, host a must catch up by listing the objects again. If lists stall too, it must hand the VIP over.
 func stalledWatches(p *pair) {
 	p.blue.set(stallsEvents, p.a)
 	p.rollOut(p.blue, "listed again")
@@ -223,6 +236,7 @@ func stalledWatches(p *pair) {
 	p.awaitDegraded(p.a, health.BehindPartner)
 }
 
+// If neither host can read the cluster, the host with the newer state must get the VIP.
 func twoStaleHosts(p *pair) {
 	p.blue.set(unavailable, p.b)
 	p.rollOut(p.blue, "new")
@@ -234,10 +248,10 @@ func twoStaleHosts(p *pair) {
 	p.a.StartVIP()
 	p.awaitOwner(p.a, "new")
 
-	// Lost nodes do not count against a host whose daemon is stopped.
+	// Host a must also keep the VIP when it cannot reach most nodes, because the daemon of host b is stopped.
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
-	p.a.Stop() // the lab has no nodes, so the test reports their loss in place of the daemon
+	p.a.Stop() // the lab has no nodes, so the test takes the daemon's place and reports them as lost
 	daemon := noderoutes.NewClient(vipSocket(p.a), func() {}, slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(p.t.Context()) }()
 	daemon.Set(reach.Desired{LowerPriority: "2 of 3 nodes do not answer"})
@@ -245,6 +259,7 @@ func twoStaleHosts(p *pair) {
 	p.keepsOwner(p.a, "new")
 }
 
+// Both hosts have lost a standby cluster. The VIP must still move when host a also loses the active cluster.
 func deadStandbyCluster(p *pair) {
 	p.addGreen(p.hosts...)
 	p.a.Run("clusters", "shift", "blue=100", "green=standby")
@@ -255,6 +270,7 @@ func deadStandbyCluster(p *pair) {
 	p.awaitOwner(p.b, "new")
 }
 
+// Neither a deleted IngressClass nor an API server fault may move the VIP, as long as host a misses no change.
 func harmlessFaults(p *pair) {
 	p.blue.remove(product.Class("headgate"))
 	p.a.Await(p.t, "it warns about the class", func(s admin.Status) bool {

@@ -13,7 +13,8 @@ import (
 	"headgate/vip/grade"
 )
 
-// The owner of the VIP can no longer read its source, and then the pod gets another address.
+// The edge host that holds the virtual IP address (VIP) loses its manifest folder, and therefore misses that a pod has moved.
+// Its health grade must drop from Current to Stale, with the unreadable source as the reason. The VIP must move to the up-to-date host.
 func TestStaleHostGivesWay(t *testing.T) {
 	l := newLab(t, 2)
 	stale, current := l.hosts[0], l.hosts[1]

@@ -15,6 +15,15 @@ import (
 	"headgate/vip/heartbeat"
 )
 
+// Hosts send heartbeats over three channels, called detectors: a TCP session, UDP, and raw Ethernet frames on the link (Detectors[2]).
+// A host reports these events about another host:
+//   - "up": it is alive.
+//   - "crashed": its process is gone.
+//   - "silent": no detector receives its heartbeats.
+//   - "left": it has shut down gracefully.
+//   - "lost" and "regained": a single detector has failed or recovered.
+//   - "clash": two processes use the same host name.
+
 func TestHostsHearEachOtherOnTheLinkToo(t *testing.T) {
 	_, hosts := lan(t, "a", "b", "c")
 	startAll(t, hosts...)
@@ -25,7 +34,7 @@ func TestHostsHearEachOtherOnTheLinkToo(t *testing.T) {
 			}
 		}
 		if bad := h.seen("crashed", "silent", "lost", "clash"); len(bad) > 0 {
-			t.Errorf("%s was told %+v", h.Host, bad)
+			t.Errorf("%s reported %+v", h.Host, bad)
 		}
 	}
 }
@@ -36,11 +45,11 @@ func TestAKilledProcessIsACrashAndItsSuccessorARestart(t *testing.T) {
 	a, b := hosts[0], hosts[1]
 	b.signal(t, syscall.SIGKILL)
 	if l := a.next(t, "crashed", "b"); !strings.Contains(l.Reason, "its session ended, and the redial") || l.State != "of b" {
-		t.Errorf("told %+v", l)
+		t.Errorf("got the event %+v", l)
 	}
 	b.start(t)
 	if l := a.next(t, "up", "b"); !l.Restarted {
-		t.Errorf("told %+v, want a restart", l)
+		t.Errorf("got the event %+v, want a restart", l)
 	}
 	if p := a.status(t).Status[0]; p.Crashes != 1 || p.FalseCrashes != 0 || p.Silences != 0 {
 		t.Errorf("counted %+v", p)
@@ -61,16 +70,16 @@ func TestACutIsSilenceAndHealsByAProof(t *testing.T) {
 	for _, h := range []*host{a, b} {
 		l := h.next(t, "up", "")
 		if l.Restarted || !strings.Contains(l.Reason, "its death is taken back") {
-			t.Errorf("%s was told %+v", h.Host, l)
+			t.Errorf("%s reported %+v", h.Host, l)
 		}
-		t.Logf("%s: taken back %v after the cable was healed", h.Host, l.At.Sub(healed).Round(time.Millisecond))
+		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, l.At.Sub(healed).Round(time.Millisecond))
 	}
 	if p := a.status(t).Status[0]; p.Silences != 1 || p.FalseSilences != 1 || p.Crashes != 0 {
 		t.Errorf("counted %+v", p)
 	}
 }
 
-// A fifth of all frames is lost, a fifth comes twice, all come late: nobody is judged by it.
+// The network drops 20 % of the frames, duplicates 20 %, and delays all of them. No host may be declared dead.
 func TestLossDuplicatesAndDelayAreNoDeath(t *testing.T) {
 	wires := netns.NewSwitch(t, 1)
 	hosts := on(t, wires, "a", "b")
@@ -86,7 +95,7 @@ func TestLossDuplicatesAndDelayAreNoDeath(t *testing.T) {
 	})
 	for _, h := range hosts {
 		if judged := h.seen("silent", "crashed", "left", "clash"); len(judged) > 0 {
-			t.Errorf("%s was told %+v", h.Host, judged)
+			t.Errorf("%s reported %+v", h.Host, judged)
 		}
 	}
 }
@@ -99,18 +108,18 @@ func TestACutOfOneWayIsSeenByTheOneThatHearsNothing(t *testing.T) {
 	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
 	wires.Set(ends[0], ends[1], netns.Fault{Cut: true})
 	b.next(t, "silent", "a")
-	a.next(t, "lost", "b") // the session needs both ways
+	a.next(t, "lost", "b") // a's TCP session fails, because it needs both directions
 	if judged := a.seen("silent", "crashed"); len(judged) > 0 {
-		t.Errorf("a, which hears b, was told %+v", judged)
+		t.Errorf("a, which hears b, reported %+v", judged)
 	}
 	wires.Set(ends[0], ends[1], netns.Fault{})
 	if l := b.next(t, "up", "a"); l.Restarted {
-		t.Errorf("told %+v", l)
+		t.Errorf("got the event %+v", l)
 	}
 }
 
-// A process that was stopped for seconds must accuse nobody when it goes on, and neither must what it finds in its
-// queues make it: the others lived all the time.
+// Host b is frozen for some seconds. When it resumes, neither its expired timers nor the old packets in its queues may make it declare
+// the other hosts dead.
 func TestAStoppedProcessAccusesNobodyAfterwards(t *testing.T) {
 	_, hosts := lan(t, "a", "b", "c")
 	startAll(t, hosts...)
@@ -135,7 +144,7 @@ func TestAStoppedProcessAccusesNobodyAfterwards(t *testing.T) {
 	}
 	for _, h := range []*host{a, c} {
 		if bad := h.seen("crashed", "left", "clash"); len(bad) > 0 {
-			t.Errorf("%s was told %+v", h.Host, bad)
+			t.Errorf("%s reported %+v", h.Host, bad)
 		}
 	}
 }
@@ -143,16 +152,16 @@ func TestAStoppedProcessAccusesNobodyAfterwards(t *testing.T) {
 func TestTheLossOfOneDetectorIsToldAndNotJudged(t *testing.T) {
 	_, hosts := lan(t, "a", "b")
 	a, b := hosts[0], hosts[1]
-	b.Interfaces = []string{"eth9"} // b neither sends nor hears on the link
+	b.Interfaces = []string{"eth9"} // this interface does not exist, so b has no link detector
 	a.start(t)
 	b.start(t)
 	if l := a.next(t, "lost", "b"); l.Detector != "link:eth0" || l.Reason != "never heard there" {
-		t.Errorf("told %+v", l)
+		t.Errorf("got the event %+v", l)
 	}
 	if bad := a.seen("silent", "crashed"); len(bad) > 0 {
-		t.Errorf("judged: %+v", bad)
+		t.Errorf("b was declared dead: %+v", bad)
 	}
-	// The link alone is enough to know that b lives: its address goes, its frames stay.
+	// Now the reverse: restart b with a link detector, and remove a's IP address. Ethernet frames alone must keep b alive.
 	b.signal(t, syscall.SIGKILL)
 	a.next(t, "crashed", "b")
 	b.Interfaces = []string{"eth0"}
@@ -167,7 +176,7 @@ func TestTheLossOfOneDetectorIsToldAndNotJudged(t *testing.T) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
 	if p := a.status(t).Status[0]; p.Word != "up" || p.Silences != 0 {
-		t.Errorf("judged: %+v", p)
+		t.Errorf("b was declared dead: %+v", p)
 	}
 	a.AddAddress(t, "eth0", prefix[0])
 	a.next(t, "regained", "b")
@@ -221,7 +230,8 @@ func TestAnInterfaceThatGoesDownIsRenamedOrCreatedAnewIsOpenedAgain(t *testing.T
 	hears("recreated")
 }
 
-// A third machine on the link that has no key: what it makes up and what it recorded is counted, never believed.
+// A machine without the key replays a recorded heartbeat of the dead host b, and also sends a modified copy.
+// Host a must count both as rejected, and must not consider b alive.
 func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	network, hosts := lan(t, "a", "b")
 	mallory := netns.New(t)
@@ -235,7 +245,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		conn, err = packet.Listen(iface, packet.Raw, 0x88B5, nil)
+		conn, err = packet.Listen(iface, packet.Raw, 0x88B5, nil) // the EtherType of link heartbeats
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -253,7 +263,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		}
 	}
 	forged := slices.Clone(recorded)
-	forged[14+4+2+4+8+7]++ // a higher counter; the code no longer fits
+	forged[14+4+2+4+8+7]++ // raises the last byte of the sequence number, which invalidates the authentication code
 	for range 20 {
 		send(recorded)
 		send(forged)
@@ -278,7 +288,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		return true
 	})
 	for range 20 {
-		send(recorded) // of the earlier boot
+		send(recorded) // a frame of b's previous process
 	}
 	b.signal(t, syscall.SIGKILL)
 	a.next(t, "crashed", "b")
@@ -287,6 +297,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	}
 }
 
+// captureFrame returns the next Ethernet frame that has the given source address.
 func record(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte {
 	t.Helper()
 	if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
@@ -312,18 +323,19 @@ func TestTheLinkHeartbeatNeedsNoAddress(t *testing.T) {
 			h.RemoveAddress(t, "eth0", p)
 		}
 	}
+	// The TCP and UDP detectors each report their loss.
 	a.next(t, "lost", "b")
 	a.next(t, "lost", "b")
 	if bad := a.seen("silent", "crashed"); len(bad) > 0 {
-		t.Errorf("judged: %+v", bad)
+		t.Errorf("b was declared dead: %+v", bad)
 	}
 }
 
-// BenchmarkCrashProof measures from kill -9 to the verdict in another process on the same machine.
+// BenchmarkCrashProof measures the time from kill -9 of one host's process until the other host reports the crash.
 func BenchmarkCrashProof(b *testing.B) {
 	_, hosts := lan(b, "a", "b")
 	for _, h := range hosts {
-		h.Interval = 50 * time.Millisecond // as under a real-time scheduler
+		h.Interval = 50 * time.Millisecond // the interval that is used with real-time scheduling
 	}
 	startAll(b, hosts...)
 	var took []time.Duration

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	childFlag   = "HEADGATE_TEST_DETECT"
+	childFlag   = "HEADGATE_TEST_DETECT" // if set, the test binary runs as a detector with this JSON configuration
 	waitTimeout = 20 * time.Second
 	port        = 7947
 )
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// setup is what a child is told.
+// childConfig is the configuration of a child process.
 type setup struct {
 	Host       string
 	Key        []byte
@@ -51,7 +51,8 @@ type setup struct {
 	Members    []heartbeat.Member
 }
 
-// line is what a child says: an event, or the status when it was asked for.
+// childMessage is one JSON line of a child's output. It is either an event about another host, such as "crashed", or the response to a
+// status request, with the Kind "status".
 type line struct {
 	Host      string
 	Kind      string
@@ -65,7 +66,7 @@ type line struct {
 	Stalls    uint64
 }
 
-// child runs a detector until SIGTERM; it says what happens, and its status for each line that it reads.
+// runChild runs a failure detector until SIGTERM. It prints every event, and prints its status whenever a line arrives on stdin.
 func child(text string) error {
 	var s setup
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
@@ -103,7 +104,7 @@ func child(text string) error {
 	return d.Run(ctx)
 }
 
-// host is a detector in a namespace of its own.
+// host is a child process that runs a failure detector in its own network namespace.
 type host struct {
 	*netns.Namespace
 	setup
@@ -112,27 +113,28 @@ type host struct {
 	*talk
 }
 
-// talk is what one process said.
+// childOutput collects the messages of one child process.
 type talk struct {
-	wake  chan struct{} // capacity 1: there is a line
-	taken int           // the test's own
+	wake  chan struct{} // signals that a message has arrived; its capacity is 1
+	taken int           // how many messages awaitEvent has consumed; only the test's goroutine uses it
 
 	mu    sync.Mutex // guards lines
 	lines []line
 }
 
-// network is a LAN, or a switch that harms frames.
+// network is either a reliable LAN, or a switch that can drop, duplicate and delay frames.
 type network interface {
 	Join(t testing.TB, n *netns.Namespace, iface string, addresses ...netip.Prefix)
 }
 
-// lan makes hosts on one LAN; they are not started yet.
+// newHostsOnLAN creates hosts on a new LAN, without starting them.
 func lan(t testing.TB, names ...string) (*netns.LAN, []*host) {
 	t.Helper()
 	l := netns.NewLAN(t)
 	return l, on(t, l, names...)
 }
 
+// newHosts creates hosts on the given network, and configures each host to monitor all the others.
 func on(t testing.TB, l network, names ...string) []*host {
 	t.Helper()
 	var hosts []*host
@@ -202,7 +204,7 @@ func (k *talk) read(out io.Reader) {
 	}
 }
 
-// next gives the next line of the kind about the host ("": any); those before it are skipped.
+// awaitEvent waits for the next message of a kind about the named host, and skips all messages before it. An empty name matches any host.
 func (h *host) next(t testing.TB, kind, about string) line {
 	t.Helper()
 	limit := time.After(waitTimeout)
@@ -222,12 +224,12 @@ func (h *host) next(t testing.TB, kind, about string) line {
 		case <-limit:
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			t.Fatalf("%s was not told %q of %q in %v; told %+v", h.Host, kind, about, waitTimeout, h.lines[from:])
+			t.Fatalf("%s did not report %q about %q within %v; it reported %+v", h.Host, kind, about, waitTimeout, h.lines[from:])
 		}
 	}
 }
 
-// seen says whether a line of one of the kinds came since the beginning.
+// eventsOfKind returns all messages of the given kinds since the process started.
 func (h *host) seen(kinds ...string) []line {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -257,7 +259,7 @@ func (h *host) signal(t testing.TB, s os.Signal) {
 	}
 }
 
-// startAll starts the hosts and waits until all hear each other on every detector.
+// startAll starts the hosts, and waits until each host receives heartbeats from all others over TCP, UDP and raw Ethernet.
 func startAll(t testing.TB, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {

@@ -7,7 +7,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startFirstControlPlaneNode gives the reader two empty hosts, and a cluster that kubectl reaches only through their VIP.
+// startFirstControlPlaneNode prepares the test of docs/howto/control-plane.md. It creates two unconfigured edge hosts and an API
+// server at 192.0.2.21. kubectl is pointed to the virtual IP address 192.0.2.9, so it works only after the guide has set that address
+// up.
 func (h *host) startFirstControlPlaneNode() {
 	h.cluster = apiserver.Start(h.t)
 	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))

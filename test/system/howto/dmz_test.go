@@ -6,7 +6,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// followDMZ runs the steps of docs/operations/dmz.md on the two hosts of the quick start.
+// followDMZ tests the guide docs/operations/dmz.md by running its commands on the two edge hosts that the quick start has set up.
+// The guide replaces a compromised host, edge2. Afterwards, that host's API token must be revoked, the gossip key and the TLS key must
+// be new, and the application must still be served.
 func (h *host) followDMZ() {
 	prints := func(want, commands string) {
 		h.t.Helper()
@@ -16,12 +18,13 @@ func (h *host) followDMZ() {
 		})
 	}
 	const servedKey = "openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null | openssl x509 -noout -pubkey"
+	// Save the old credentials as lost.*, to compare them with the new ones later.
 	h.mustRun("cp kubeconfigs/edge2.kubeconfig lost.kubeconfig; cp /etc/headgate/gossip.key lost.key; " + servedKey + " >lost.pub")
 
 	for _, step := range readPage(h.t, "../operations/dmz.md").Steps {
-		if step.Section == "revoke-its-token" { // the section before it tells the reader to disconnect the host
+		if step.Section == "revoke-its-token" { // the previous section says to disconnect the host, but has no command for it
 			h.mustRun("ip -n outside link set eth1 down")
-			prints(gatewayAddress+"/", "ip address show eth0")
+			prints(gatewayAddress+"/", "ip address show eth0") // the remaining host takes over the virtual IP address
 		}
 		h.do(step)
 	}

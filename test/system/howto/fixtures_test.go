@@ -20,7 +20,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// fixtures start the servers that a page expects the reader to have. Prerequisites that a shell can provide are in testdata/before.
+// fixtures maps the name of a guide in docs/howto to a function that starts the servers that the guide assumes, such as a CA.
+// The function runs before the test executes the guide's commands. Simpler prerequisites are shell scripts in testdata/before.
 var fixtures = map[string]func(*host){
 	"authentication":      (*host).startAuthServers,
 	"certificates":        (*host).startCA,
@@ -71,7 +72,7 @@ func whoami(name string) http.HandlerFunc {
 	}
 }
 
-// serve starts an HTTP server outside the edge host. With a certificate, it serves HTTPS.
+// startServer starts an HTTP server in the network namespace outside the edge host. With a certificate, it serves HTTPS.
 func (h *host) serve(address string, handler http.HandlerFunc, certificates ...tls.Certificate) {
 	var listener net.Listener
 	product.Must(h.t, h.outside.Do(func() (err error) {
@@ -96,13 +97,13 @@ func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
 	h.serve(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
 }
 
-// startCA puts pebble in the place of Let's Encrypt, so that the page runs with the default of acme.ca.
+// startCA runs the test CA Pebble under Let's Encrypt's hostname, so that a guide works with the default ACME settings.
 func (h *host) startCA() {
 	pebble.ServeNames(h.t, nameServer, gatewayAddress)
 	h.serveCA()
 }
 
-// startCAAndDNSProvider also installs acme.sh, and stands in for the API of the reader's PowerDNS server.
+// startCAAndDNSProvider is like startCA, but also installs acme.sh and starts a fake PowerDNS API for DNS-01 challenges.
 func (h *host) startCAAndDNSProvider() {
 	names := pebble.ServeNames(h.t, nameServer, gatewayAddress)
 	h.serveCA()
@@ -127,7 +128,8 @@ func (h *host) serveCA() {
 	})
 }
 
-// startAuthServers starts an authentication server that knows no session, and a token issuer. The reader gets a token in $TOKEN.
+// startAuthServers starts an external authentication server that rejects every request, and a JWT issuer.
+// The guide's commands get a valid JWT in $TOKEN.
 func (h *host) startAuthServers() {
 	h.serve(":4180", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 
@@ -158,7 +160,7 @@ func (h *host) startGRPCServer() {
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("Content-Type", "application/grpc")
-		_, _ = w.Write(make([]byte, 5))
+		_, _ = w.Write(make([]byte, 5)) // the gRPC frame header of an empty message
 		_ = http.NewResponseController(w).Flush()
 		w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
 	})
@@ -169,7 +171,8 @@ func (h *host) startClusterWithGatewayAPI() {
 	h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 }
 
-// checkHTTP3Support leaves out the last step for a proxy such as the nginx of Debian 12. testdata/after then checks the fallback.
+// checkHTTP3Support skips the guide's last step if nginx lacks HTTP/3, as on Debian 12.
+// The guide's script in testdata/after then checks the behavior without HTTP/3.
 func (h *host) checkHTTP3Support() {
 	options, err := exec.Command(product.Proxy(), "-V").CombinedOutput()
 	product.Must(h.t, err)

@@ -8,12 +8,13 @@ import (
 	"sync"
 )
 
-// hetznerMock stands in for the Hetzner Cloud API. Like the real one, it moves an address only some time after it has accepted the request.
+// hetznerMock is a fake Hetzner Cloud API for the test of docs/howto/floating-ips.md. The guide moves floating IP 7 from server 4712
+// to server 4711, the edge host. As in the real API, the move is an asynchronous action, which the client must poll.
 type hetznerMock struct {
-	mu        sync.Mutex // guards the rest
-	requested int        // the server of the running action
+	mu        sync.Mutex // guards the fields below
+	requested int        // the target of the pending action
 	server    int        // the server that has the floating IP
-	refused   bool       // the first assignment has been refused, so that the page needs a retry
+	refused   bool       // the first assignment is refused, to test that it is retried
 }
 
 const hetznerToken = "token-of-the-mock"
@@ -59,6 +60,7 @@ func (m *hetznerMock) assign(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, `{"action": {"id": 13, "status": "running"}}`)
 }
 
+// finishAction handles the poll. It completes the move by routing the floating IP to the edge host.
 func (m *hetznerMock) finishAction(w http.ResponseWriter, _ *http.Request) {
 	output, err := exec.Command("ip", "-n", "outside", "route", "replace", "203.0.113.10", "via", "192.0.2.11").CombinedOutput()
 	if err != nil {

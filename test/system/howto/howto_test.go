@@ -27,8 +27,9 @@ const (
 
 var outputTimeout = flag.Duration("output-timeout", product.WaitTimeout, "how long to repeat a step whose output differs from the page")
 
-// sharedClusters lists pages that run one after the other on one cluster, because starting an API server costs more than a page does.
-// The pages of a list must have the same prerequisites, and all but the last may change only what testdata/reset.sh undoes.
+// sharedClusters lists groups of guides that run one after the other on one cluster, because starting an API server takes longer than
+// running a guide. The guides of a group must have the same prerequisites. testdata/reset.sh must be able to undo the changes of every
+// guide except the last.
 var sharedClusters = [][]string{
 	{"api-keys", "caching", "claims", "limit-clients", "pages-and-settings", "login", "authentication", "plugins"},
 	{
@@ -38,15 +39,15 @@ var sharedClusters = [][]string{
 }
 
 func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == "whoami" {
+	if filepath.Base(os.Args[0]) == "whoami" { // under this name, the test binary acts as the guides' example application
 		runWhoamiPod()
 	}
 	acmesh.Download()
 	apiserver.Main(m, product.Headgate, "testprovider")
 }
 
-// TestPages follows the quick start, and every guide in docs/howto.
-// To run one guide and those that share its cluster, use -run TestPages/caching.
+// TestPages runs the commands of the quick start and of every guide in docs/howto, and compares their output with the page.
+// To run one guide, together with the guides that share its cluster, use -run TestPages/caching.
 func TestPages(t *testing.T) {
 	netns.Require(t)
 	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived", "rsyslogd"))
@@ -93,7 +94,7 @@ func rerunIsolated(t *testing.T, name string) {
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--uts", "--pid", "--mount-proc", "--kill-child",
 		"bash", "testdata/isolate.sh", product.PublicDir(t),
 		self, "-test.v", "-test.run=^TestPages$/^"+name+"$", "-output-timeout="+outputTimeout.String())
-	runtime.LockOSThread() // Pdeathsig follows the thread that starts the child
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits, so keep that thread alive
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	output, err := cmd.CombinedOutput()
@@ -117,7 +118,7 @@ func TestEveryFixtureBelongsToAPage(t *testing.T) {
 func TestPagesOnOneClusterHaveTheSamePrerequisites(t *testing.T) {
 	prerequisites := func(name string) []string {
 		return slices.DeleteFunc(readPage(t, name+".md").Prerequisites, func(link string) bool {
-			return strings.HasPrefix(link, "../") && !strings.HasPrefix(link, "../start/first-") // only for reading
+			return strings.HasPrefix(link, "../") && !strings.HasPrefix(link, "../start/first-") // background reading, not setup steps
 		})
 	}
 	for _, group := range sharedClusters {

@@ -57,6 +57,8 @@ func Parse(text string) (Page, error) {
 	return page, err
 }
 
+// parseSteps turns code blocks into steps. A text block directly after an sh block is the expected output of those commands.
+// A block whose first line is a comment such as "# policy.yaml" or "# Add to headgate.yaml" is a file.
 func stepsOf(blocks []markdown.Block) ([]Step, error) {
 	var steps []Step
 	showsOutput := false

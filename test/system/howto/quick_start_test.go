@@ -12,7 +12,7 @@ import (
 
 const quickStart = "quick-start"
 
-// quickStartCommands returns the lines of the page's only code block, without comments.
+// quickStartCommands returns the lines of the only code block in docs/start/quick-start.md, without comments.
 func quickStartCommands(t *testing.T) []string {
 	t.Helper()
 	blocks, _ := markdown.Split(product.Read(t, "../../../docs/start/quick-start.md"))
@@ -35,8 +35,11 @@ func TestQuickStartHasAtMostTenCommands(t *testing.T) {
 	}
 }
 
-// followQuickStart runs the commands on two empty hosts and an empty cluster. As with k3s, the administrator's kubeconfig names a
-// loopback address, which the second host cannot reach.
+// followQuickStart runs the quick start's commands on two unconfigured edge hosts and an empty cluster.
+// Both hosts must then serve the application with a certificate from the test CA, Pebble.
+//
+// As with k3s, the administrator's kubeconfig has a loopback address, which the second host cannot reach.
+// The EndpointSlice "kubernetes" lists an address of the API server that both hosts can use.
 func followQuickStart(t *testing.T) {
 	h := newHost(t)
 	defer func() {

@@ -8,9 +8,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startSecondCluster gives the reader the cluster green. It has no node, because its pods would share this network namespace and their
-// addresses with the first cluster's. A server outside stands in for the application's pod; see testdata/before/replace-a-cluster.sh.
-// test/system/cni follows the same steps with nodes, companions and two edge hosts.
+// startSecondCluster prepares the test of docs/howto/replace-a-cluster.md. It starts the API server of the new cluster, "green".
+//
+// That cluster has no node, because its pods would get the same addresses as the first cluster's pods, in the same network namespace.
+// An HTTP server acts as the application's pod instead (see testdata/before/replace-a-cluster.sh).
+// test/system/cni tests the same procedure with nodes and two edge hosts.
 func (h *host) startSecondCluster() {
 	green := apiserver.Start(h.t)
 	h.save("green-admin.kubeconfig", product.Read(h.t, green.KubeconfigPath))
