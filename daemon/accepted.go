@@ -14,11 +14,12 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// The mode of the copy: the proxy's user reads it by the group of the folder, and cannot write it.
+// acceptedMode lets nginx's user read the saved configuration through the folder's group, but not write it.
 const acceptedMode = 0o640
 
-// keepAccepted copies the configuration file, from which the daemon has loaded and accepted c. A daemon that somebody runs by hand
-// with its own nginx keeps no copy: there, a mistake should end the command.
+// saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start,
+// that copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because it should exit on a
+// mistake.
 func (rl *reloader) keepAccepted(c config.Config) {
 	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
@@ -38,14 +39,14 @@ func (rl *reloader) copyFile(c config.Config) error {
 	if err != nil {
 		return err
 	}
-	// nginx has tested c for a while, and somebody may have edited the file in that time.
+	// Testing c with nginx took a while, and the file may have been edited meanwhile.
 	if again, err := rl.load(); err != nil || len(c.Changes(again)) > 0 {
 		return errors.New("the file has changed since it was loaded: run `headgate reload`")
 	}
 	return statefile.Write(accepted, text, acceptedMode)
 }
 
-// tryWithNginx returns a *nginxproc.ConfError if nginx refuses the settings of c, such as an unknown cipher.
+// testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
 func (ct *configTranslator) tryWithNginx(ctx context.Context, c config.Config) error {
 	if refusal, is := errors.AsType[*nginxproc.ConfError](ct.trial(c).Try(ctx, nil)); is {
 		return refusal
@@ -53,12 +54,12 @@ func (ct *configTranslator) tryWithNginx(ctx context.Context, c config.Config) e
 	return nil
 }
 
-// fileVerdict remembers whether the configuration file on disk is refused, so that the status loads the file only after an edit.
+// fileValidation caches whether headgate.yaml on disk is valid, so that status requests only parse it again after an edit.
 type fileVerdict struct {
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	judged  bool
-	content []byte // that was judged; for a file that cannot be read, the error
-	refused string
+	content []byte // the validated content, or the error message if the file was unreadable
+	refused string // why the file is invalid, or ""
 }
 
 func (rl *reloader) fileContent() []byte {
@@ -69,8 +70,8 @@ func (rl *reloader) fileContent() []byte {
 	return text
 }
 
-// refusedConfig says why the configuration file on disk is invalid; "" if it is valid. It finds a mistake without a reload, long
-// before the next boot would.
+// configFileError returns why the configuration file on disk is invalid, or "" if it is valid.
+// It needs no reload, so the status shows a bad edit long before the next reboot would reveal it.
 func (rl *reloader) refusedConfig() string {
 	rl.verdict.mu.Lock()
 	defer rl.verdict.mu.Unlock()
@@ -84,14 +85,14 @@ func (rl *reloader) refusedConfig() string {
 	return rl.verdict.refused
 }
 
-// noteVerdict records the result of a start or a reload, which also know whether nginx accepts the file. A nil refusal accepts it.
+// recordValidation caches the result of a start or a reload, which includes nginx's own checks. A nil error means that the file is valid.
 func (rl *reloader) noteVerdict(refusal error) {
 	rl.verdict.mu.Lock()
 	defer rl.verdict.mu.Unlock()
 	rl.storeVerdict(rl.fileContent(), refusal)
 }
 
-// storeVerdict logs a verdict that has changed. The caller holds rl.verdict.mu.
+// recordValidationLocked caches a result, and logs it if it has changed. The caller must hold the cache's mutex.
 func (rl *reloader) storeVerdict(content []byte, refusal error) {
 	refused := config.Explain(refusal)
 	switch refused {

@@ -21,14 +21,15 @@ import (
 	"headgate/sync/stream/forwarding"
 )
 
-// loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
-// API server's, and tells the metrics how long the build took. It belongs to the loop's goroutine.
+// loopBuilder wraps compose.Builder, which turns Kubernetes objects into routes, for the reconcile loop.
+// Before each build, it refreshes the addresses that backends must not use: those of the gateway hosts and of the API servers.
+// It also reports each build's duration to the metrics. Only the loop's goroutine may use it.
 type loopBuilder struct {
 	*compose.Builder
 	apiServers func() []netip.Addr
 	edge       *edgeHosts
-	ways       *podreach.Keeper   // nil: nothing is routed or probed
-	kernel     *forwarding.Client // nil: nothing is forwarded
+	ways       *podreach.Keeper   // nil if pods are neither routed nor probed
+	kernel     *forwarding.Client // nil if the kernel forwards no TCP or UDP ports
 	reach      reach.Options
 	compat     fromConfigMap
 	components *component.Set
@@ -41,7 +42,7 @@ type loopBuilder struct {
 	unfinished bool
 }
 
-// renew returns a builder with other options and the same last good versions.
+// renew returns a builder with new options. It keeps the last valid version of each object.
 func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
 	next := *b
 	next.Builder = b.Renew(o)
@@ -69,7 +70,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	return result
 }
 
-// askedProxy implements judge.Proxy.
+// nginxValidator implements admission.Proxy with this host's nginx.
 type askedProxy struct {
 	*luapush.Client
 	env     *environment
@@ -81,16 +82,17 @@ func (dp *dataPlane) validator() askedProxy {
 	return askedProxy{Client: dp.control, env: dp.env, process: dp.proxy}
 }
 
-// privateTestPort is the first of the loopback ports that nginx -t binds for a moment in place of those of a private gateway. It is above
-// the ephemeral range, and nginx -t ignores a port that is in use.
+// A private gateway is a temporary gateway for a command such as `headgate explain`, and must not use the configured ports.
+// So `nginx -t` briefly binds loopback ports from privateTestPort upwards instead. They are above the ephemeral range, and `nginx -t`
+// ignores a port that is in use.
 const privateTestPort = 61080
 
-// Refused implements judge.Proxy.
+// Refused tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
 func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
 	f := p.env.inForce.Load()
 	layout := f.layout
 	suspects := *m
-	// The settings are in the public servers.
+	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	suspects.Listeners = slices.Clone(f.options.Listeners)
 	for i := 0; p.env.private && i < len(suspects.Listeners); i++ {
@@ -99,7 +101,7 @@ func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]str
 	return reconcile.Refused(ctx, &suspects, layout, p.process.Test)
 }
 
-// timedControl tells the metrics how long each acknowledged push took.
+// timedControl reports the duration of each successful configuration push to nginx.
 type timedControl struct {
 	*luapush.Client
 	observe func(time.Duration)

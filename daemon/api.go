@@ -53,13 +53,13 @@ func (srv *apiServer) buildHandlers() {
 	srv.site.Trail = srv.trail
 }
 
-// Operations returns the table of the API for the OpenAPI document. Its handlers have no daemon and cannot be called.
+// Operations lists the API's operations for the OpenAPI document. Their handlers must not be called, because there is no daemon.
 func Operations() []api.Operation {
 	return (&apiServer{components: componentsForDocs(), site: &dashboard.Site{}}).operations()
 }
 
-// operations is the table of the API. The functions that build it may use the other parts of the daemon inside handlers only, because
-// Operations builds the table without a daemon.
+// operations lists all API operations. The methods below may only access the other parts of the daemon from within handlers, because
+// Operations calls them without a daemon.
 func (srv *apiServer) operations() []api.Operation {
 	return slices.Concat(
 		srv.answerOperations(),
@@ -74,7 +74,7 @@ func (srv *apiServer) operations() []api.Operation {
 	)
 }
 
-// ownOperations are about the API itself.
+// metaOperations returns the operations that describe the API itself: its OpenAPI document and its audit log.
 func (srv *apiServer) ownOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
@@ -88,7 +88,7 @@ func (srv *apiServer) ownOperations() []api.Operation {
 	}
 }
 
-// adminRoutes are what the admin socket serves beside the status.
+// adminRoutes returns the handlers of the admin socket, except for the status.
 func (srv *apiServer) adminRoutes() map[string]http.Handler {
 	routes := map[string]http.Handler{
 		"/api/": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -98,9 +98,11 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"POST /v1/applied":             diff.Foresee(srv.translator.effective),
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
-		"GET /v1/peers":                backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams), // an alias, but without pages
+		// like the API's /peers, but without pagination
+		"GET /v1/peers": backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams),
 	}
 	maps.Copy(routes, srv.components.all.Routes())
+	// Also serve these API operations under /v1.
 	for _, o := range srv.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
 			routes[o.Method+" /v1"+o.Path] = srv.api.Alias(o)

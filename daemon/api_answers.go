@@ -17,7 +17,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// answerOperations give what the commands print with -o json.
+// queryOperations returns the read-only API operations. Each responds with the JSON that the matching command prints with -o json.
 func (srv *apiServer) answerOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
@@ -50,7 +50,7 @@ func (srv *apiServer) answerOperations() []api.Operation {
 	}
 }
 
-// withStatus gives err, which may be nil, an HTTP status.
+// withStatus attaches an HTTP status code to err. It returns nil if err is nil.
 func withStatus(status int, err error) error {
 	if err == nil {
 		return nil
@@ -70,7 +70,7 @@ func (srv *apiServer) listProblems(_ context.Context, in problemsInput) (api.Pag
 	return api.Paginate(in.Paging, problems, admin.Problem.Line), nil
 }
 
-// peersPage is the answer of the command, cut to a page.
+// peersPage is one page of the output of `headgate backends`. The API calls backend endpoints "peers".
 type peersPage struct {
 	backends.List
 	Total int `json:"total"`

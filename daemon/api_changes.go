@@ -34,7 +34,7 @@ type levelInput struct {
 	Body loglevel.Answer
 }
 
-// changeOperations change something, as the commands of the same names do.
+// changeOperations returns the API operations that change the host's state, such as moving a virtual IP (VIP) or reloading.
 func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
 		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
@@ -59,7 +59,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 			r, err := srv.reloader.Compare(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
-		}).For(api.Admin), // errors quote the file
+		}).For(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 			r, err := srv.reloader.Reload(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
@@ -77,7 +77,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 	}
 }
 
-// forCaller has the VIP process record the caller of the API, not just the daemon.
+// onBehalfOfCaller adds the API caller's name to ctx, so that the VIP process records that name and not just the daemon.
 func forCaller(ctx context.Context) context.Context {
 	return socket.OnBehalfOf(ctx, api.ExchangeOf(ctx).Caller.Name)
 }
@@ -90,7 +90,7 @@ func (srv *apiServer) order(ctx context.Context, name string, o vipclient.Order)
 	return vipclient.Done{Message: message}, withStatus(http.StatusServiceUnavailable, err)
 }
 
-// logLevel sets the level first, unless wanted is "".
+// logLevel returns the log level of the selected process. If wanted is not "", it sets that level first.
 func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted config.LogLevel) (loglevel.Answer, error) {
 	switch in.Process {
 	case "", "daemon":
@@ -105,8 +105,12 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 	return loglevel.Answer{}, api.Errorf(http.StatusBadRequest, "process: %q is not known: write daemon or vip", in.Process)
 }
 
-// accept lets go of what the guard holds, or ends the quarantine of endpoints, or dismisses the report of a loss that was applied.
-// Only if there is none of these does it accept this host's cluster for the group, so that one command never confirms two things.
+// accept implements `headgate accept`, with which an administrator confirms a suspicious change. It performs only the first action
+// that applies, so that one command never confirms two things:
+//   - Apply a mass deletion of objects that the loss guard is holding back.
+//   - Release quarantined endpoints.
+//   - Dismiss the warning about a mass deletion that has already been applied.
+//   - Accept this host's view of the cluster for the whole group of hosts.
 func (srv *apiServer) accept() (a admin.Acceptance, err error) {
 	if report := srv.syncer.acceptLosses(); !report.Since.IsZero() {
 		srv.reporter.symptoms.acceptLosses(releaseTime)

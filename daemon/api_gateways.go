@@ -13,13 +13,14 @@ type gatewaysQuery struct {
 	api.Narrowing
 }
 
-// gatewaysPage is the answer of the command, cut to a page.
+// gatewaysPage is one page of the output of `headgate gateways`.
 type gatewaysPage struct {
 	gateways.List
 	Total int `json:"total"`
 	Next  int `json:"next,omitempty"`
 }
 
+// listGateways is the API handler that lists the Gateways of the latest build. Its text search covers name, class and state.
 func (srv *apiServer) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
 	result := srv.syncer.loop.Status().Result
 	if result == nil {

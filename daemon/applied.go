@@ -8,10 +8,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// appliedTimeout is below the client's deadline.
+// appliedTimeout is shorter than the client's timeout, so that the client gets an error message.
 const appliedTimeout = 8 * time.Second
 
-// applied returns the applied state and its inputs, for `headgate diff`.
+// appliedState returns the configuration that nginx currently serves, together with all inputs from which it was built.
+// `headgate diff` repeats the build with changed objects, and compares the results.
 func (sy *syncer) applied(ctx context.Context) (diff.Moment, error) {
 	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
@@ -50,7 +51,8 @@ func (sy *syncer) applied(ctx context.Context) (diff.Moment, error) {
 	return diff.Moment{Answer: answer, State: m.State}, nil
 }
 
-// addLayerFolders tells `headgate diff` where the layers keep their objects. The command reads them in its own process.
+// addExtraSources adds the inputs that do not come from the main cluster: plugins, additional clusters and ACME certificates.
+// For plugins and certificates it only names the folders, because `headgate diff` reads them itself.
 func (sy *syncer) addLayerFolders(answer *diff.Answer) {
 	answer.PluginDir = sy.env.config.PluginDir
 	if objects := answer.Objects; objects != nil {

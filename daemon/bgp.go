@@ -14,10 +14,12 @@ import (
 	"headgate/config"
 )
 
-// advertisementsKey decides whether a VIP is announced by ARP or BGP, which the VIP process only reads at its start.
+// advertisementsKey is the setting that decides whether a virtual IP (VIP) is announced by ARP or by BGP.
+// The VIP process, which runs BGP, only makes that choice when it starts.
 const advertisementsKey = "bgp.advertisements"
 
-// bgpAwaitsRestart lists the changed keys below bgp as needing a restart. The VIP process takes all of them or none.
+// markBGPKeysForRestart changes the report of a reload, so that all changed bgp.* keys need a restart of the VIP process.
+// That process applies either all BGP changes or none.
 func bgpAwaitsRestart(r *admin.Reconfiguration) {
 	isBGP := func(key string) bool { return strings.HasPrefix(key, "bgp.") }
 	for _, key := range slices.Concat(r.Reload, []string{advertisementsKey}) {
@@ -28,16 +30,17 @@ func bgpAwaitsRestart(r *admin.Reconfiguration) {
 	r.Reload = slices.DeleteFunc(r.Reload, isBGP)
 }
 
-// reloadBGP has the VIP process read the key bgp, the pools and the passwords again. It reports whether that process needs a restart instead.
-// One that does not run reads them when it starts. The process also notes which of its other keys have changed, for the status.
+// reloadBGP tells the VIP process to reread its BGP settings, address pools and passwords, and reports whether it needs a restart instead.
+// The process also checks which of its other settings have changed, for the status. If it is not running, it reads them when it starts.
 func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsRestart bool) {
-	if dp.env.private {
+	if dp.env.private { // The temporary gateway of a command has no VIP process.
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{})
-	if err == nil || c.Peering().Empty() || !c.SharesAddresses() { // an older process does not know the command
+	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
+	if err == nil || c.Peering().Empty() || !c.SharesAddresses() {
 		return false
 	}
 	if needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil; needsRestart {
@@ -46,10 +49,10 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	return needsRestart
 }
 
-// passwordDigests tell a reload which BGP password files have changed, without keeping the passwords. The key is the path.
+// passwordDigests maps each BGP password file to a hash of its content, so that a reload can detect changes without storing passwords.
 type passwordDigests map[string][sha256.Size]byte
 
-// readPasswords leaves out the files that cannot be read. The VIP process reports those, and keeps their sessions.
+// hashPasswordFiles skips unreadable files. The VIP process reports them, and keeps the affected sessions.
 func readPasswords(c config.Config) *passwordDigests {
 	digests := passwordDigests{}
 	for _, peer := range c.BGP.Peers {
@@ -63,7 +66,7 @@ func readPasswords(c config.Config) *passwordDigests {
 	return &digests
 }
 
-// changed names the password files of c whose content is new, such as bgp.peers[0].passwordFile. It returns nothing for a nil p.
+// changedKeys returns the settings whose password file has new content, such as bgp.peers[0].passwordFile. It returns nil if p is nil.
 func (p *passwordDigests) changed(c config.Config) (keys []string) {
 	if p == nil {
 		return nil

@@ -21,14 +21,15 @@ import (
 	"headgate/vip/served"
 )
 
-// components holds the host features. A feature that the daemon calls directly also has a typed field here.
+// components holds the daemon's optional features, such as ACME and the admission webhook. A feature that the daemon calls directly
+// also has its own field. A "private gateway" is the temporary gateway of a command such as `headgate explain`.
 type components struct {
 	all *component.Set
 
 	acme         *acme.Manager       // nil while ACME is off
 	clusters     *clusters.Manager   // nil in a private gateway
-	home         *home.Keeper        // nil unless the source is a cluster
-	servedState  *servedstate.Keeper // nil in a private gateway
+	home         *home.Keeper        // tracks the primary cluster; nil if objects come from files
+	servedState  *servedstate.Keeper // compares this host with the others; nil in a private gateway
 	quarantine   *quarantine.Guard
 	groupTraffic *traffic.Group
 
@@ -36,10 +37,10 @@ type components struct {
 	servesACME bool
 }
 
-// newComponents builds the list of host features. Their snapshot layers are applied in the order of the list: for example, a plugin
-// installed with `headgate apply` replaces a plugin of the same name from the folder.
+// newComponents creates all features. A feature can add objects on top of the cluster's objects, and later features in the list win.
+// For example, a plugin that was installed with `headgate apply` replaces a plugin of the same name from the plugin folder.
 //
-// The syncer needs these layers, so it is built after the components. They may call getSyncer only once they run.
+// The syncer (the reconcile loop) depends on the features, so it is created later. They must not call getSyncer before they are started.
 func newComponents(h *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
 	clustersComponent, clusterManager := clusters.Component(h)
 	homeComponent, homeKeeper := home.Component(h, homeAccess(inputs, clusterManager, getSyncer))
@@ -75,7 +76,7 @@ func newComponents(h *component.Host, inputs *buildInputs, stateLog *statelog.Lo
 	}
 }
 
-// servedStateAccess returns the parts of the daemon that the comparison with the other hosts needs.
+// servedStateAccess returns the callbacks for the feature that compares this host's routes with those of the other hosts.
 func servedStateAccess(inputs *buildInputs, getSyncer func() *syncer) servedstate.Daemon {
 	return servedstate.Daemon{
 		Watch:   inputs.source.watch,
@@ -101,6 +102,7 @@ func (cs *components) managedCertificates() []acme.Managed {
 	return nil
 }
 
+// servedSummary returns a summary of what this host serves, and the result of comparing it with the other hosts.
 func (cs *components) servedSummary() (served.Summary, served.Finding) {
 	if keeper := cs.servedState; keeper != nil {
 		return keeper.Summary()

@@ -23,19 +23,21 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// fromConfigMap is the part of the configuration in force that comes from the ConfigMap of ingress-nginx.
+// configMapState describes how the ingress-nginx ConfigMap contributes to the active configuration.
+// For compatibility, headgate can read settings from that ConfigMap in addition to headgate.yaml.
 type fromConfigMap struct {
 	configmap.Result
-	// file is the configuration without it.
+	// file is the configuration from headgate.yaml alone.
 	file config.Config
-	// inputs are the ConfigMaps that it was made from, nil if it was restored; wanted are those that were looked for.
+	// inputs holds the ConfigMaps that were read. It is nil if the values were restored from disk.
+	// wanted lists the ConfigMaps to watch, whether or not they exist.
 	inputs *snapshot.Snapshot
 	wanted []snapshot.Key
-	// lost is set while the last values are unknown because their file is damaged.
+	// lost is set while the ConfigMap's values are unknown, because the copy on disk is damaged.
 	lost bool
 }
 
-// complete adds to a build what is wrong with the ConfigMap, and has the ConfigMaps watched that it names.
+// addToBuild adds the ConfigMap's problems, and the ConfigMaps that must be watched, to a build's result.
 func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
 	if len(o.wanted) == 0 {
 		return r
@@ -45,7 +47,7 @@ func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
 	return &out
 }
 
-// restore translates the configuration file with the values that the ConfigMap had last.
+// restore combines headgate.yaml with the last known values of the ConfigMap.
 func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, i included) *inForce {
 	restored := configmap.Restore(file, kept)
 	f := ct.compose(restored.Config, i)
@@ -53,7 +55,7 @@ func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, i i
 	return f
 }
 
-// firstInForce is the configuration until a source has been read.
+// initialConfig returns the configuration that applies until the cluster has been read.
 func (ct *configTranslator) firstInForce(ctx context.Context) *inForce {
 	kept, err := configmap.Load(ct.env.config)
 	if err != nil {
@@ -64,7 +66,8 @@ func (ct *configTranslator) firstInForce(ctx context.Context) *inForce {
 	return f
 }
 
-// followConfigMap is the loop's Adapt: settings and objects of one snapshot come into force in the same pass.
+// followConfigMap returns the hook that the reconcile loop calls before each build, or nil if no ConfigMap is configured.
+// The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
 func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
@@ -73,7 +76,7 @@ func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ad
 		last := f.compat
 		inputs, wanted := configmap.Inputs(sy.env.config, s)
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
-			sy.env.inForce.Store(f) // the loop may have gone back to it after a refused reload
+			sy.env.inForce.Store(f) // The loop may have reverted to this configuration after a failed reload.
 			return last.Kept.Complete(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, f, inputs)
@@ -82,7 +85,7 @@ func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ad
 				result.UnknownConfigMap, result.Unknown)
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, err // the values were not verified
+			return nil, err // The validation was interrupted.
 		}
 		if err := result.Kept.Save(sy.env.config.StateDir); err != nil {
 			sy.env.log.Warn("the values of the ConfigMap will not outlast a restart", "err", err)
@@ -102,6 +105,7 @@ func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ad
 	}
 }
 
+// changedKeys names the settings that differ between two configurations, including the settings of individual ingress classes.
 func changedKeys(from, to config.Config) []string {
 	var names []string
 	for _, k := range from.Changes(to) {
@@ -121,6 +125,7 @@ func changedKeys(from, to config.Config) []string {
 	return names
 }
 
+// applyConfigMap merges the ConfigMaps in inputs with headgate.yaml, and has nginx validate regular expressions and TLS settings.
 func (ct *configTranslator) applyConfigMap(ctx context.Context, f *inForce, inputs *snapshot.Snapshot) configmap.Result {
 	handshakes := configmap.VerifyTLS(f.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, f.layout) })
 	result := configmap.Apply(f.compat.file, inputs, f.compat.Kept, func(c config.Config) error {
@@ -130,7 +135,7 @@ func (ct *configTranslator) applyConfigMap(ctx context.Context, f *inForce, inpu
 	return result
 }
 
-// verifyTLS asks nginx whether OpenSSL knows the ciphers and curves. No answer is no refusal.
+// verifyTLS asks nginx whether OpenSSL supports the ciphers and curves. If nginx cannot be run, the settings are accepted.
 func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layout nginxconf.Layout) error {
 	layout.Private = true
 	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
@@ -144,7 +149,7 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 	return nil
 }
 
-// verifyPatterns has a running proxy compile the regular expressions.
+// verifyPatterns has the running nginx compile the regular expressions in c, and returns the first error.
 func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.Config) error {
 	var regexes []string
 	if s := c.GlobalSnippets; s != file.GlobalSnippets {
@@ -158,7 +163,8 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 	if len(regexes) == 0 {
 		return nil
 	}
-	verdicts, _ := ct.plane.control.CheckRegexes(ctx, regexes) // without a proxy, the check of the configuration must do
+	// If nginx is not running, rely on the validation that the configuration has already passed.
+	verdicts, _ := ct.plane.control.CheckRegexes(ctx, regexes)
 	for _, regex := range regexes {
 		if verdicts[regex] != "" {
 			return errors.New(verdicts[regex])
@@ -167,7 +173,7 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 	return nil
 }
 
-// effective tells `headgate diff` how the daemon would build with other ConfigMaps.
+// previewConfigMaps returns the settings that the given ConfigMaps would result in, for `headgate diff`. It applies nothing.
 func (ct *configTranslator) effective(ctx context.Context, inputs *snapshot.Snapshot) (diff.Effective, error) {
 	f := ct.env.inForce.Load()
 	result := ct.applyConfigMap(ctx, f, inputs)

@@ -9,10 +9,11 @@ import (
 	"headgate/internal/tick"
 )
 
-// credentialsInterval is how soon a restarted VIP process has the credentials again.
+// credentialsInterval is how often the credentials are sent, so that a restarted VIP process soon has them again.
 const credentialsInterval = 2 * time.Second
 
-// controlPlaneCredentials is the component that passes the kubeconfig's credentials to the VIP process, which checks the API servers.
+// controlPlaneCredentials returns the component that sends the kubeconfig's credentials to the VIP process (headgate-vip).
+// When headgate load-balances the Kubernetes API servers, that process needs them for its health checks.
 func controlPlaneCredentials(h *component.Host) component.Component {
 	c := component.Component{Name: "control-plane"}
 	if h.Private || h.Cluster == nil {
@@ -28,7 +29,7 @@ func controlPlaneCredentials(h *component.Host) component.Component {
 			if !h.CurrentConfig().VIP.ControlPlane.Enabled() {
 				continue
 			}
-			// The status already reports a VIP process that is down or needs a restart.
+			// Only log this at debug level, because the status already reports a VIP process that is down or needs a restart.
 			if err := vipclient.SendCredentials(ctx, vipclient.PathsOf(h.Config), h.Cluster.Credentials()); err != nil {
 				h.Log.Debug("the VIP process did not accept the credentials for its checks of the API servers", "err", err)
 			}

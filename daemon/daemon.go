@@ -17,8 +17,8 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// daemon is one `headgate run`. It only builds, starts and stops its parts. Each part has a field for every other part that it uses, and
-// uses only parts that are listed above it here. No part refers to the daemon.
+// daemon is the process `headgate run`. It only creates, starts and stops its parts.
+// Each part holds pointers to the parts that it uses, and may only use parts that are listed above it. No part refers back to the daemon.
 type daemon struct {
 	env        *environment      // the host and its configuration
 	plane      *dataPlane        // nginx, the stream process and the VIP process
@@ -28,14 +28,14 @@ type daemon struct {
 	components *components       // host features, such as ACME
 	syncer     *syncer           // the reconcile loop
 	reloader   *reloader         // `headgate reload`
-	reporter   *reporter         // the status and the grade of the host
+	reporter   *reporter         // the host's status and health
 	server     *apiServer        // the REST API and the dashboard
 
 	// closers release the files and sockets that build has opened.
 	closers []func() error
 }
 
-// open builds a daemon without starting it. After an error, it closes what it has opened.
+// open creates a daemon without starting it. On an error, it closes everything that it has opened.
 func open(ctx context.Context, env *environment, o Options) (*daemon, error) {
 	d := &daemon{env: env}
 	if err := d.build(ctx, o); err != nil {
@@ -46,7 +46,7 @@ func open(ctx context.Context, env *environment, o Options) (*daemon, error) {
 
 func (d *daemon) build(ctx context.Context, o Options) error {
 	env := d.env
-	// The socket comes first, because its lock keeps a second daemon away from the same folders.
+	// Open the admin socket first, because its lock prevents a second daemon from using the same folders.
 	socket, err := admin.Open(ctx, env.config.RuntimeDir)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 		return nil
 	})
 
-	// The telemetry and the components read from parts that are built after them. They get callbacks, which they call only once they run.
+	// The telemetry and the components need parts that do not exist yet. They get callbacks, which they only call after they are started.
 	hostStatus := func() admin.Status { return d.reporter.status(context.WithoutCancel(ctx)) }
 	d.telemetry = newTelemetry(env, d.plane, hostStatus, d.loopStatus)
 	d.translator = newConfigTranslator(env, d.plane, site.Listener)
@@ -101,7 +101,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 
 func (d *daemon) loopStatus() reconcile.Status { return d.syncer.loop.Status() }
 
-// componentHost returns what components may use of the daemon.
+// componentHost returns the interface through which components access the daemon.
 func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 	env := d.env
 	return &component.Host{
@@ -118,7 +118,7 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		CurrentIncludes: func() []nginxconf.Include { return env.inForce.Load().included.Remembered },
 		LoggedPointers:  d.plane.loggedPointers,
 		Loop:            d.loopStatus,
-		NewestObjects:   func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // d.syncer is still nil here
+		NewestObjects:   func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil
 		Manifests:       d.inputs.manifests,
 		Cluster:         d.inputs.source.cluster,
 		Proxy:           d.plane.control,
@@ -131,7 +131,7 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 	}
 }
 
-// close releases the files and sockets in the reverse order of their opening. No part may be running.
+// close releases the files and sockets in reverse order. All parts must have stopped.
 func (d *daemon) close() error {
 	var errs []error
 	for _, release := range slices.Backward(d.closers) {

@@ -24,7 +24,7 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 	configureTokens(site.Keyring, env.config.Dashboard.Tokens)
 	if _, err := site.Listener.Address(); err != nil && env.config.Dashboard.Listen != "" {
 		level := slog.LevelWarn
-		if env.config.Proxy.Mode == config.Managed { // such daemons often run side by side
+		if env.config.Proxy.Mode == config.Managed { // Several daemons that manage their own nginx often share a host.
 			level = slog.LevelInfo
 		}
 		log.Log(ctx, level, "the dashboard is not served", "reason", err)
@@ -32,7 +32,8 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 	return site
 }
 
-// listenForDashboard leaves the port to any other use in the configuration, which may be older than the dashboard.
+// listenForDashboard opens the dashboard's port, unless the configuration uses that port for something else. The other use wins,
+// because a configuration from before the dashboard existed may happen to use its default port.
 func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) *dashboard.Listener {
 	own, err := netip.ParseAddrPort(c.Dashboard.Listen)
 	if err != nil {
@@ -52,6 +53,7 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 	return dashboard.Listen(ctx, c.Dashboard.Listen, log)
 }
 
+// configureTokens passes the API tokens from headgate.yaml to the keyring.
 func configureTokens(keyring *auth.Keyring, tokens []config.Token) {
 	byHash := map[string]auth.Credential{}
 	for _, t := range tokens {

@@ -27,16 +27,17 @@ type dataPlane struct {
 	// proxy starts and reloads nginx, and control is the client of its control socket.
 	proxy   *nginxproc.Proxy
 	control *luapush.Client
-	// stateLog stores what has been pushed, so that nginx can restart without the daemon.
+	// stateLog stores the routes that were sent to nginx, so that nginx can restart without the daemon.
 	stateLog *statelog.Log
-	// logged returns the state that the log held at the start. The first call reads it, which is slow with thousands of hosts.
+	// storedState returns the content of the state log from the daemon's start. It is read on first use, because that is slow with
+	// thousands of hosts.
 	logged func() lastgood.State
 
-	// relay drives the stream process. It is nil in a private gateway.
+	// relay controls the stream process, a user-space TCP proxy. It is nil in the temporary gateway of a command.
 	relay *relayproc.Keeper
 	// kernel sends the TCP and UDP services to the VIP process.
 	kernel *forwarding.Client
-	// bgpRead makes the VIP process read its BGP settings once, before the first services are sent.
+	// initialBGPReload makes the VIP process reread its BGP settings once, before the first services are sent.
 	bgpRead sync.Once
 
 	// listeners are the listeners of the newest build. Only the reconcile loop uses this field.
@@ -81,6 +82,7 @@ func (dp *dataPlane) openStateLog() {
 	dp.env.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
 }
 
+// processConfig says how to run nginx: as a child of the daemon in managed mode, or else through its systemd unit.
 func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Config {
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
@@ -105,6 +107,7 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 	return c
 }
 
+// loggedPointers returns the keys of all objects in the state log.
 func (dp *dataPlane) loggedPointers() []string {
 	pointers, _ := dp.stateLog.Held()
 	return slices.Collect(maps.Keys(pointers))

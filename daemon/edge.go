@@ -10,26 +10,27 @@ import (
 )
 
 const (
-	// edgeAge is how old the list of edge hosts may be when something is built.
+	// edgeHostsTTL is how long the list of gateway hosts is cached.
 	edgeAge = 10 * time.Second
-	// edgeTimeout bounds what a VIP process that hangs costs a build.
+	// edgeHostsTimeout is short, so that a hanging VIP process cannot delay configuration updates.
 	edgeTimeout = 100 * time.Millisecond
 )
 
-// edgeHosts knows the addresses of the hosts that share VIPs with this one. It belongs to the loop's goroutine.
+// edgeHosts caches the addresses of the other gateway hosts that share virtual IPs (VIPs) with this host. It gets them from the VIP
+// process, which tracks the group's members. Only the reconcile loop's goroutine may use it.
 type edgeHosts struct {
-	socket string // of the VIP process
+	socket string // path of the VIP process's socket
 	asked  time.Time
 	known  []netip.Addr
 }
 
-// addresses gives them sorted. Where no VIP process answers, those known before stay.
+// addresses returns the sorted addresses. If the VIP process does not respond, it returns the previous list.
 func (e *edgeHosts) addresses(now time.Time) []netip.Addr {
 	if now.Sub(e.asked) < edgeAge {
 		return e.known
 	}
 	e.asked = now
-	ctx, cancel := context.WithTimeout(context.Background(), edgeTimeout) //nolint:forbidigo // a build has none
+	ctx, cancel := context.WithTimeout(context.Background(), edgeTimeout) //nolint:forbidigo // the caller has no context
 	defer cancel()
 	status, err := gossip.Ask(ctx, e.socket)
 	if err != nil {

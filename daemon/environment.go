@@ -15,12 +15,12 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// environment holds the facts about the host and its configuration that every part of the daemon reads. Only inForce changes once the
-// parts have been built.
+// environment holds the facts about the host and its configuration that all parts of the daemon read.
+// After startup, only the field active changes.
 type environment struct {
 	// config is the configuration at the daemon's start. Read it for keys that need a restart, such as stateDir.
 	config config.Config
-	// inForce is the current configuration. A reload, or a change of the ConfigMap, replaces it as a whole.
+	// active is the current configuration. It is replaced as a whole by a reload, or by a change to the ingress-nginx ConfigMap.
 	inForce atomic.Pointer[inForce]
 
 	paths   assemble.Paths
@@ -31,10 +31,10 @@ type environment struct {
 
 	// private is set in the temporary gateway of a command such as `headgate explain`. Its proxy listens only on Unix sockets.
 	private bool
-	// listens makes a private gateway open the configured listeners after all, for `headgate plugin test`. Such a gateway leaves out the
-	// host's own nginx directives, and writes its error log without a queue.
+	// listens makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
+	// Such a gateway ignores the administrator's custom nginx directives, and writes its error log directly.
 	listens bool
-	// nginxAs is the user that root runs nginx as. If it is nil, nginx runs as the user of this process.
+	// nginxAs is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.
 	nginxAs *syscall.Credential
 }
 
@@ -42,7 +42,7 @@ func newEnvironment(c config.Config, version string, log *slog.Logger) *environm
 	return &environment{config: c, paths: assemble.PathsOf(c), log: log, base: assemble.Base(version, os.Getpid(), time.Now())}
 }
 
-// prepareMachine finds nginx and puts on disk what it needs before it can start.
+// prepareMachine finds the nginx binary, and creates the files that nginx needs to start. The second result is the binary's path.
 func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, string, error) {
 	var m assemble.Machine
 	if err := assemble.CheckBinary(env.config.Proxy.Binary); err != nil {
@@ -65,7 +65,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 }
 
 func (env *environment) hostName() string {
-	name, _ := env.config.Gossip.Name() // only the VIP process cannot do without one
+	name, _ := env.config.Gossip.Name() // A missing name is only fatal for the VIP process.
 	return cmp.Or(name, "localhost")
 }
 

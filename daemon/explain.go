@@ -12,14 +12,15 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// explainService answers questions from what this daemon knows and its proxy decides.
+// explainService implements `headgate explain`, which shows how a given request would be handled.
+// It combines the routing decision of the running nginx with the daemon's knowledge of the Kubernetes objects.
 type explainService struct {
 	luapush.Explainer
 	control *luapush.Client
-	history explain.History
-	inForce func() *inForce
+	history explain.History // recent traffic statistics
+	inForce func() *inForce // returns the current configuration
 	status  func() reconcile.Status
-	observe func(context.Context, *model.Model) services.Observer
+	observe func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {

@@ -21,7 +21,8 @@ const (
 	maxIgnoredIngresses  = 5
 )
 
-// writeTrafficEvents tells the owners of routes why their requests fail, until ctx ends.
+// writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail. It runs until ctx
+// ends.
 func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 	if rp.inputs.source.reportTraffic == nil {
 		return idle(ctx)
@@ -38,14 +39,14 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 	}
 }
 
-// withFailures returns a status for people to read. It adds the failed requests of the whole group, because a standby has no traffic of its
-// own. The metrics use the plain status instead, so that a failing route raises its alert on only one host.
+// withFailures returns the status for display, extended by the failed requests of all gateway hosts in the group. A standby host has
+// no traffic, and would otherwise show none. Metrics use the plain status, so that a failing route only raises an alert on one host.
 func (rp *reporter) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
 	var ofGroup *traffic.GroupTraffic
 	var asking sync.WaitGroup
 	if c := rp.env.inForce.Load().config; c.InGroup() && !rp.env.private {
 		asking.Go(func() {
-			ofGroup, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // it fails only for the name of an unknown host
+			ofGroup, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
 		})
 	}
 	s := status(ctx)
@@ -69,6 +70,7 @@ func isSameFinding(a, b health.Condition) bool {
 	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy
 }
 
+// ignoredIngresses returns one line for each of the first few Ingresses that headgate does not serve, with the reason.
 func (rp *reporter) ignoredIngresses() (lines []string) {
 	loop := rp.syncer.loop.Status()
 	if loop.Result == nil || loop.Objects == nil {
@@ -84,7 +86,7 @@ func (rp *reporter) ignoredIngresses() (lines []string) {
 	return lines
 }
 
-// endpointViews implements peers.Proxy. It adds the recent failures to the proxy's view of its endpoints.
+// endpointViews implements backends.Proxy. It adds recent failures to the endpoint state that nginx reports.
 type endpointViews struct {
 	proxy *luapush.Client
 	meter *traffic.Meter
@@ -102,6 +104,7 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 	return view, err
 }
 
+// Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
 	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {

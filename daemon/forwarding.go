@@ -12,13 +12,14 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// kernelTimeout bounds what a VIP process that hangs costs a pass.
+// kernelTimeout limits requests to the VIP process, which programs the kernel, so that it cannot block the reconcile loop.
 const kernelTimeout = time.Second
 
-// forward gives the kernel its part of a model before the proxy gets the rest. Source ranges are thus in force before a listener
-// opens, and a revision that is reported as applied is in the kernel, too.
+// applyForwarding sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP
+// restrictions apply before a listener opens, and a configuration that is reported as applied has also reached the kernel.
 func (dp *dataPlane) forward(ctx context.Context, r *compose.Result) {
-	dp.bgpRead.Do(func() { dp.reloadBGP(ctx, dp.env.config) }) // the file may have changed while no daemon ran
+	// headgate.yaml may have changed while the daemon was not running.
+	dp.bgpRead.Do(func() { dp.reloadBGP(ctx, dp.env.config) })
 	dp.noteListeners(r.Model.Listeners)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
@@ -28,7 +29,7 @@ func (dp *dataPlane) forward(ctx context.Context, r *compose.Result) {
 	dp.kernel.Set(ctx, desired)
 }
 
-// noteListeners is called by the loop with each build, before the VIP process hears of the build's addresses.
+// recordListeners records when nginx's listeners change. It must run before the VIP process learns of the build's new addresses.
 func (dp *dataPlane) noteListeners(wanted []model.Listener) {
 	if !slices.Equal(wanted, dp.listeners) {
 		dp.listeners = wanted
@@ -37,7 +38,7 @@ func (dp *dataPlane) noteListeners(wanted []model.Listener) {
 	}
 }
 
-// openingPorts reports that no sync run has succeeded since the listeners changed.
+// openingPorts reports whether new listeners may still be closed, because no reconcile pass has succeeded since they changed.
 func (dp *dataPlane) openingPorts(loop reconcile.Status) bool {
 	since := dp.listenersChangedAt.Load()
 	return since != nil && loop.LastPass.Before(*since)

@@ -10,13 +10,14 @@ import (
 	"headgate/vip/speaker"
 )
 
-// handoverInterval is how often the VIP process is asked while this host is about to give way.
+// handoverInterval is how often the VIP process is polled while this host is handing over its virtual IPs (VIPs).
 const handoverInterval = 250 * time.Millisecond
 
-// closeIdleAfterGivingWay reloads nginx once after this host has left all its addresses to a healthier one. It runs until ctx ends.
+// closeIdleConnectionsAfterHandover reloads nginx once after this host has handed all of its VIPs to a healthier host.
+// It runs until ctx ends.
 //
-// A planned move keeps open connections on the old host. A client with a keep-alive connection would therefore go on getting the responses
-// of the faulty host, such as 502, for minutes. A reload lets requests and WebSockets finish, but makes such clients connect again.
+// A planned VIP move keeps existing connections on the old host. So a keep-alive client could go on getting errors such as 502 from
+// the faulty host for minutes. A reload makes these clients reconnect, but lets requests in progress and WebSockets finish.
 func (rp *reporter) closeIdleAfterGivingWay(ctx context.Context) error {
 	var handled tenure
 	var again <-chan time.Time
@@ -47,19 +48,20 @@ func (rp *reporter) closeIdleAfterGivingWay(ctx context.Context) error {
 	}
 }
 
+// hasHealthierPartner reports whether this host is faulty and another host is healthier. A lower grade level is healthier.
 func hasHealthierPartner(s speaker.Status) bool {
 	return s.Grade.IsFault() && slices.ContainsFunc(s.Members, func(m speaker.MemberStatus) bool {
 		return m.ServesBetter || m.Grade.Grade.Level() < s.Grade.Grade.Level()
 	})
 }
 
-// tenure changes whenever this host takes an address, and so may get new connections.
+// ownershipEpoch changes whenever this host takes a VIP, and so may get new connections. One reload per epoch is enough.
 type tenure struct {
-	pid         int // of the VIP process
+	pid         int // of the VIP process, whose counters restart with it
 	activations uint64
 }
 
-// tenureOf also reports whether the host has an address now.
+// epochOf returns the current epoch, and whether the host has any VIP now.
 func tenureOf(s vipclient.Status) (t tenure, active bool) {
 	t.pid = s.PID
 	for _, vip := range s.VIPs {

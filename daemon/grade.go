@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// gradeInterval is how often the whole status is graded while the VIP process waits for a change.
+	// gradeInterval is how often the host's health is fully assessed while the VIP process waits for a change.
 	gradeInterval = 2 * time.Second
-	// glanceInterval is how often the facts are read that are both urgent and cheap. busyGlanceInterval replaces it while the host is
-	// about to be ready for more addresses.
+	// sampleInterval is how often the healthSample is read. fastSampleInterval replaces it while the host is starting or opening ports,
+	// because it will then soon be ready for more addresses.
 	glanceInterval     = 500 * time.Millisecond
 	busyGlanceInterval = 100 * time.Millisecond
 )
 
-// grading is the state behind the daemon's reports to the VIP process.
+// grading holds the signals for reporting the host's "grade", its health level. The VIP process long-polls the daemon for the grade,
+// and moves virtual IPs (VIPs) away from a host whose grade is worse than that of another host.
 type grading struct {
-	faulty  chan struct{} // capacity 1: an assessment has found a fault
+	faulty  chan struct{} // signals that a fault was found; capacity 1
 	stopped chan struct{} // closed when the admin socket stops
 }
 
@@ -35,7 +36,7 @@ func newGrading() grading {
 	return grading{faulty: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
-// assess grades the host by what the daemon knows. The state of the proxy is left out, because the VIP process checks it much more often.
+// assess computes the grade from the daemon's status. It ignores nginx, because the VIP process checks nginx itself, and much more often.
 func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
 	if loop.LastPass.IsZero() {
 		return s.Assess().With(grade.Starting, "")
@@ -43,7 +44,8 @@ func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
 	return s.Assess()
 }
 
-// shownGrade is the grade in the status. That of the VIP process wins, because it moves the addresses, and the other hosts show it.
+// displayedGrade returns the grade for `headgate status`. It prefers the VIP process's assessment, because that is what moves the VIPs
+// and what the other hosts display.
 func (rp *reporter) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
 	if ofVIPProcess.Grade != "" {
 		return ofVIPProcess
@@ -58,10 +60,10 @@ func (rp *reporter) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) gr
 	return a
 }
 
-// glance holds the facts whose change causes a new assessment at once.
+// healthSample holds the facts that are urgent and cheap to read. Any change to them triggers a full assessment immediately.
 type glance struct {
 	sourceFails, starting, openingPorts bool
-	finding                             served.Finding
+	finding                             served.Finding // result of comparing this host's routes with other hosts
 }
 
 func (rp *reporter) glance(loop reconcile.Status, finding served.Finding) glance {
@@ -71,7 +73,7 @@ func (rp *reporter) glance(loop reconcile.Status, finding served.Finding) glance
 	}
 }
 
-// serveGrade answers admin.AwaitGrade.
+// serveGrade handles the long-poll request of admin.AwaitGrade. The body is the report that the caller already has.
 func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 	var known admin.GradeReport
 	if err := json.NewDecoder(io.LimitReader(r.Body, admin.MaxGradeBytes)).Decode(&known); err != nil {
@@ -92,17 +94,20 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		serves, finding := rp.components.servedSummary()
 		if now := rp.glance(loop, finding); now != last || !time.Now().Before(due) {
 			last = now
-			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
+			due = time.Now().Add(gradeInterval - busyGlanceInterval) // The margin allows for a slightly early tick.
 			s := rp.healthAt(loop)
 			if s.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: now.openingPorts || s.Group.LacksUnknown}
-			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute { // a partner is probably about to answer
+			// The host does not know yet whether it lacks files that other hosts have. Shortly after the start, it will probably find out soon,
+			// so assess again at the next tick.
+			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute {
 				due = time.Time{}
 			}
 		}
-		// In a busy cluster the summary changes all the time. It waits for one interval, so that it cannot keep both processes busy.
+		// In a busy cluster, the summary of served objects changes constantly. If nothing else has changed, report it only after one
+		// interval, so that the two processes do not spin.
 		report.Serves = known.Serves
 		if waited || !report.Equal(known) {
 			report.Serves = serves

@@ -10,22 +10,22 @@ import (
 	"headgate/internal/tick"
 )
 
-// These set how much the heap may grow between two collections, in percent of the live heap. GOGC overrides them.
+// These are the daemon's GC percentages: how much the heap may grow between two garbage collections. GOGC overrides them.
 const (
-	// whileLoading applies to the first load, which makes much garbage. With 50,000 routes and as many endpoints it lowers the peak by 50 MiB
-	// against 50 percent, for a second of CPU.
+	// gcPercentWhileLoading applies to the initial load, which produces a lot of garbage. With 50,000 routes and 50,000 endpoints, it
+	// lowers peak memory by 50 MiB compared with a value of 50, and costs one more second of CPU time.
 	whileLoading = 25
-	// whenLoaded is for a heap that changes little: a collection costs more than many changes.
+	// minGCPercent is the lower bound afterwards. The heap then changes little, and one collection costs more than many updates.
 	whenLoaded = 20
 )
 
 const (
-	// spareBytes is the least that the heap may grow by. Otherwise a site with 1,000 routes and 20 changes a second would be collected every
-	// 0.4 s, for a fifth of all CPU time.
+	// minHeapGrowth raises the percentage for small heaps. Without it, a daemon with 1,000 routes and 20 changes per second would collect
+	// garbage every 0.4 s, which would take a fifth of its CPU time.
 	spareBytes = 32 << 20
 	// smallestHeap is Go's own minimum (4 MiB at 100 percent), below which the percentage has no effect.
 	smallestHeap = 4 << 20
-	// growthPeriod is how often the percentage is adjusted. It is short, so that a growing site does not keep the percentage of a small one.
+	// gcTuneInterval is how often the percentage is adjusted. It is short, so that a growing heap soon gets a lower percentage.
 	growthPeriod = time.Second
 )
 
@@ -35,13 +35,13 @@ func growBy(percent int) {
 	}
 }
 
-// growth is the percentage for a loaded daemon in whose heap so many bytes lived at the last collection.
+// gcPercentFor returns the GC percentage for a live heap of the given size in bytes, after the initial load.
 func growth(live uint64) int {
 	return max(whenLoaded, int(100*spareBytes/max(live, smallestHeap))) //nolint:gosec // 800 at most
 }
 
-// settleMemory returns the first load's memory to the system once that is served, and then adjusts the heap's growth to its size. The loop
-// goes on meanwhile.
+// tuneGC waits for the initial load, and returns its unused memory to the operating system.
+// Then it keeps adjusting the GC percentage to the size of the heap, until ctx ends.
 func (sy *syncer) settleMemory(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -63,13 +63,13 @@ func (sy *syncer) settleMemory(ctx context.Context) error {
 	}
 }
 
-// differs reports whether the new percentage is worth a stop of the world.
+// isWorthChanging reports whether two percentages differ by more than a tenth. Each change briefly pauses all goroutines.
 func differs(now, before int) bool {
-	const enough = 10 // percent of the one before
+	const enough = 10
 	return 100*max(now-before, before-now) > enough*before
 }
 
-// liveBytes is what the last collection left in the heap.
+// liveBytes returns the size of the live heap after the last garbage collection.
 func liveBytes() uint64 {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(sample)

@@ -14,7 +14,8 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// homeAccess returns the parts of the daemon that a change of the home cluster needs.
+// homeAccess returns the callbacks for the component that manages the "home" cluster. With several Kubernetes clusters, the home is
+// the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
 func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
 		Watch:    inputs.source.watch,
@@ -28,7 +29,7 @@ func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func()
 	}
 }
 
-// homeBaseline captures the applied state, so that the home component can compare another cluster with it.
+// homeBaseline captures the currently served state, so that the routes of a new home cluster can be compared with it.
 func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 	moment, err := sy.applied(ctx)
 	if err != nil {
@@ -43,15 +44,16 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 	return home.Baseline{Ways: moment.Answer.Ways, Compare: compare}, nil
 }
 
-// proxyPointers returns the objects in the state log. known is false until the proxy has answered, and if the proxy is ahead of the log,
-// as it is after a time with a full disk.
+// proxyPointers returns the index of the objects that nginx serves, taken from the state log on disk. known is false until nginx has
+// responded. It is also false if nginx has a newer revision than the log, which happens after the disk was full.
 func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
 	loop := sy.loop.Status()
 	pointers, _ = sy.plane.stateLog.Held()
 	return pointers, loop.ProxyErr == nil && loop.Proxy.Revision > 0 && loop.Proxy.Revision <= sy.plane.stateLog.Revision()
 }
 
-// stackLayers builds what the loop reads. If the home is a cluster, its stored copy can stand in for it.
+// stackLayers sets up the reconcile loop's input: the home cluster's objects, with the objects of each component layered on top.
+// A stored copy of the home cluster's objects can replace the live objects.
 func (sy *syncer) stackLayers() {
 	var base layers.Source = sy.inputs.guard
 	if keeper := sy.components.home; keeper != nil {
@@ -62,7 +64,8 @@ func (sy *syncer) stackLayers() {
 	sy.objects = layers.NewStack(base, sy.components.all.Layers()...)
 }
 
-// namedOrStored keeps the loop from waiting for Secrets and ConfigMaps while the stored copy of the home provides them.
+// namedOrStored wraps the watcher of referenced Secrets or ConfigMaps. While the stored copy of the home cluster is in use, it reports
+// them as loaded, so that the reconcile loop does not wait for the API server.
 type namedOrStored struct {
 	reconcile.Named
 	keeper *home.Keeper
@@ -85,7 +88,8 @@ func (rl *reloader) checkClusters(next config.Config) error {
 	return nil
 }
 
-// reloaded is file.Reloaded(next). It also takes over a kubeconfig that checkClusters has accepted.
+// configAfterReload returns file with those settings of next that a reload can change.
+// That includes a new kubeconfig if checkClusters is responsible for it and has accepted it.
 func reloaded(file, next config.Config) config.Config {
 	if home.Decides(file, next) {
 		file.Kubeconfig = next.Kubeconfig

@@ -12,10 +12,11 @@ import (
 
 const includeDirKey = "proxy.includeDir"
 
-// included is the part of the configuration in force that comes from proxy.includeDir.
+// includedFiles holds the administrator's custom nginx directives from the folder proxy.includeDir, after nginx has tested them.
 type included = includes.Result
 
-// firstIncluded reads the files at the start. A daemon that only explains has none.
+// loadIncludesAtStart reads and tests the files. The last valid version of a file, if there is one, replaces an invalid version.
+// The temporary gateway of a command such as `headgate explain` uses no such files.
 func (ct *configTranslator) firstIncluded(ctx context.Context, kept configmap.Kept) included {
 	if ct.env.private {
 		return included{}
@@ -31,14 +32,14 @@ func (ct *configTranslator) firstIncluded(ctx context.Context, kept configmap.Ke
 	return ct.logIncluded(trial.Accept(ctx, last))
 }
 
-// nextIncluded reads them for a reload.
+// loadIncludesForReload reads the files again, and tests them with the next configuration.
 func (ct *configTranslator) nextIncluded(ctx context.Context, next config.Config) included {
 	f := ct.env.inForce.Load()
 	trial := ct.trial(configmap.Restore(f.compat.file.Reloaded(next), f.compat.Kept).Config)
 	return ct.logIncluded(trial.Accept(ctx, f.included.Remembered))
 }
 
-// trial tests files in an nginx.conf that has the settings of c, and no routes.
+// newTrial prepares a test of the files in an nginx.conf that has the settings of c, but no routes.
 func (ct *configTranslator) trial(c config.Config) includes.Trial {
 	return includes.Trial{
 		Dir: c.Proxy.IncludeDir, Layout: assemble.Layout(c, ct.env.paths, ct.env.machine), Test: ct.plane.proxy.Test,
@@ -56,7 +57,8 @@ func (ct *configTranslator) logIncluded(i included) included {
 	return i
 }
 
-// saveIncluded is called once the proxy runs with the files, so that the next boot gets no new file that nginx cannot start with.
+// saveIncluded stores the files as the last valid versions. Call it only once nginx runs with them, so that the next boot never gets a
+// file with which nginx cannot start.
 func (ct *configTranslator) saveIncluded(i included) {
 	if err := i.Remembered.Save(ct.env.paths.Includes); err != nil {
 		ct.env.log.Warn("the nginx directives will not outlast a boot", "err", err)

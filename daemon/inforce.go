@@ -9,17 +9,17 @@ import (
 	"headgate/sync/source/geoip"
 )
 
-// inForce is a configuration and what the loop builds and renders by it. It is never changed once it is made.
+// activeConfig is the effective configuration, together with the settings that are derived from it. It is immutable.
 type inForce struct {
 	config   config.Config
-	options  compose.Options
-	layout   nginxconf.Layout
-	compat   fromConfigMap
-	included included
+	options  compose.Options  // for building routes from Kubernetes objects
+	layout   nginxconf.Layout // for rendering nginx.conf
+	compat   fromConfigMap    // the values from the ingress-nginx ConfigMap
+	included included         // the administrator's custom nginx directives
 }
 
-// configTranslator turns headgate.yaml, the ConfigMap of ingress-nginx and the administrator's nginx directives into an inForce. It asks
-// nginx to check the values that only nginx understands, such as ciphers.
+// configTranslator combines headgate.yaml, the ingress-nginx ConfigMap and custom nginx directives into an activeConfig.
+// It has nginx check the values that only nginx understands, such as ciphers.
 type configTranslator struct {
 	env   *environment
 	plane *dataPlane
@@ -34,19 +34,19 @@ func newConfigTranslator(env *environment, plane *dataPlane, listener *dashboard
 	return &configTranslator{env: env, plane: plane, dashboard: listener, geoip: geoip.Open(countries)}
 }
 
-// compose translates a configuration, and logs warnings about it.
+// translate derives the activeConfig from a configuration, and logs warnings about settings that will have no effect.
 func (ct *configTranslator) compose(c config.Config, i included) *inForce {
 	machine := ct.env.machine
 	machine.OpenFiles = assemble.OpenFiles(c)
 	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, ct.env.paths, machine), included: i}
 	f.layout.Private = ct.env.private
 	f.layout.Includes = i.Files
-	if ct.env.listens {
+	if ct.env.listens { // the temporary gateway of `headgate plugin test`
 		f.layout.Private = false
 		f.layout.ErrorQueue = ""
 		f.layout.Includes = nil
 	}
-	f.options.Dashboard.Address, _ = ct.dashboard.Address() // none while the port is in use
+	f.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.
 	f.options.Firewall = assemble.Firewall(c, f.layout)
 	if fault := ct.geoip.Fault(); fault != nil && !ct.geoip.Ready() {
 		f.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()

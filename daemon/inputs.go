@@ -16,10 +16,11 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// buildInputs provides the data that a build reads: the Kubernetes objects, and what this host has found out about the backends.
+// buildInputs provides the data from which the daemon builds the proxy's configuration: the Kubernetes objects, and the results of
+// this host's own checks of the backends.
 type buildInputs struct {
-	source source
-	// guard holds back a snapshot of the source in which too many objects have disappeared.
+	source source // the cluster, or a folder of manifests
+	// guard is the loss guard. It holds back an update in which suspiciously many objects have disappeared.
 	guard *lossguard.Guard
 	// manifests are the objects that `headgate apply` has stored.
 	manifests *manifeststore.Overlay
@@ -55,7 +56,8 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 	}, nil
 }
 
-// guardFile is where the guard stores how much was served. Without a state log there is nothing to serve instead, so the file is reset.
+// prepareGuardFile returns the path of the file in which the loss guard records how many objects were served.
+// If the state log is empty, there are no previous routes to keep serving, so it deletes that file.
 func guardFile(env *environment, stateLog *statelog.Log) string {
 	if stateLog.Revision() == 0 {
 		if err := statefile.Remove(env.paths.Guard); err != nil {
