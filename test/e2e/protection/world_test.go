@@ -19,7 +19,9 @@ const (
 	edgePolicy kind = "EdgePolicy"
 )
 
-// object is one version of an object, as its author means it. An edit makes a new one.
+// This file generates random Kubernetes objects and edits for the tests of access control.
+//
+// object is one version of a generated object, as its author intended it. Each edit creates a new version.
 type object struct {
 	kind            kind
 	namespace, name string
@@ -27,16 +29,16 @@ type object struct {
 	hosts           []string
 	rules           []rule
 	filters         []*filter
-	otherClass      bool
+	otherClass      bool // it belongs to another controller, so headgate must ignore it
 	canary          bool
-	// wide: a Secret admits the former member, a ReferenceGrant names the backend, a Gateway admits routes of all namespaces, a policy
-	// has an exception.
+	// permissive selects the more open of two variants: a Secret still has the revoked credential, a ReferenceGrant allows the backend, a
+	// Gateway accepts routes from all namespaces, and a policy exempts a path.
 	wide bool
-	// delegated are the only paths that a Gateway lets the other namespace serve; nil: all.
+	// delegated lists the only path prefixes that a Gateway lets the other namespace serve. nil means no restriction.
 	delegated []string
 
-	mistake  *mistake
-	step     int // when this version was written
+	mistake  *mistake // if set, it makes the rendered manifest invalid
+	step     int      // the test step in which this version was written
 	previous *object
 }
 
@@ -53,7 +55,7 @@ type rule struct {
 	match    match
 	path     string
 	method   string
-	beta     bool     // it matches a header
+	beta     bool     // the rule also requires the header X-Beta
 	backends []string // namespace/name
 	filters  []*filter
 }
@@ -78,23 +80,24 @@ func (o *object) versions() (all []*object) {
 	return all
 }
 
-// world is a few objects with two namespaces and a domain of their own. Its draws do not depend on other worlds, so it can be
-// replayed without them. The exception is world 0, whose Ingresses have no host and get what the others leave.
+// world is one generated test scenario: a few objects with their own two namespaces and domain. Each world has its own random numbers,
+// so a failure can be replayed without the other worlds. The exception is world 0, whose Ingresses have no host and therefore get the
+// requests that no other world matches.
 type world struct {
 	*rand.Rand
 	number     int
 	domain     string
 	namespaces [2]string
-	kinds      []kind    // what its authors write
-	focus      *filter   // the check that they mostly use, or nil
-	block      *block    // that of its policies, or nil
-	ofPolicies []*filter // are drawn beside the others
-	quotaUsed  int       // see withinQuota
-	delegated  []string  // those of its Gateway
-	inFolder   bool
+	kinds      []kind    // the kinds of routes to generate
+	focus      *filter   // the access check that most routes use, or nil
+	block      *block    // the access check in the world's EdgePolicies, or nil
+	ofPolicies []*filter // additional filters that reference those policies
+	quotaUsed  int       // the requests counted against block.quota
+	delegated  []string  // the path prefixes that the Gateway delegates
+	inFolder   bool      // the objects are files, so no API server validates them
 	objects    []*object
 	born, step int
-	signedIn   []request // those of the last step that workers may remember
+	signedIn   []request // the previous step's authenticated requests, whose results may still be cached
 }
 
 func newWorld(seed uint64, number int, source sourceKind) *world {
@@ -110,6 +113,7 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		w.kinds = w.focus.on
 	}
 	if seed >= policySeeds {
+		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come the worlds with delegation.
 		w.usePolicy(&blocks[number/4%len(blocks)])
 		if number%(4*len(blocks)+delegatingWorlds) >= 4*len(blocks) {
 			w.delegate()
@@ -138,6 +142,7 @@ func pick[T any](w *world, choices ...T) T { return choices[w.IntN(len(choices))
 
 func (w *world) oneIn(n int) bool { return w.IntN(n) == 0 }
 
+// where returns a new slice with the elements for which keep returns true.
 func where[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return !keep(x) })
 }
@@ -147,6 +152,7 @@ func (w *world) routing() []*object {
 	return where(w.objects, func(o *object) bool { return o.kind == ingress || o.kind == httpRoute })
 }
 
+// createRoute adds a random Ingress or HTTPRoute, usually in the first namespace. Some become canaries, and some get a mistake.
 func (w *world) create() {
 	w.born++
 	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/either(w.delegated == nil, 4, 3)], name: fmt.Sprintf("o%d", w.born), age: w.born, step: w.step, otherClass: w.oneIn(20)}
@@ -154,7 +160,7 @@ func (w *world) create() {
 		o.namespace = w.namespaces[1]
 	}
 	o.hosts = w.drawHosts(o.kind)
-	// Many sites have an open "/" that gets whatever slips past a protected rule.
+	// The first route usually has an unprotected "/", as real sites do. It receives any request that slips past a protected rule.
 	site := w.born == 1 && !w.oneIn(4)
 	if site {
 		o.rules = []rule{{match: prefix, path: "/", backends: w.drawBackends(o)}}
@@ -183,7 +189,8 @@ func (w *world) create() {
 	w.objects = append(w.objects, o)
 }
 
-// concentrate gives a new object the focus as its only filter, or none. The first one, which mostly has "/", is open more often.
+// applyFocus replaces the filters of a new route with either the focus alone or none. It protects one third of the first routes, which
+// usually serve "/", and two thirds of the others.
 func (w *world) concentrate(o *object) {
 	only := either(w.oneIn(3) == (w.born == 1), []*filter{w.focus}, nil)
 	if onObject(w.focus) {
@@ -208,8 +215,8 @@ func (w *world) drawHosts(k kind) []string {
 
 const acme = "/.well-known/acme-challenge"
 
-// lengthen gives a third of the worlds rules that differ only behind byte 128, from where on the proxy makes no string of a path.
-// Another third keeps its short rules, and is asked for paths with long segments before and behind what they name.
+// lengthen pads a path, to exercise the proxy's separate handling of paths of 128 bytes or more. In one third of the worlds, the rules
+// differ only after byte 128. In another third, the rules stay short but the requests have long segments.
 func (w *world) lengthen(path string) string {
 	padding := strings.Repeat("7", 130)
 	switch w.number % 3 {
@@ -246,7 +253,8 @@ func (w *world) drawBackends(o *object) []string {
 	switch {
 	case o.canary:
 		return []string{o.namespace + "/canary"}
-	case w.delegated != nil && o.namespace == w.namespaces[1]: // see trespass
+	// reaching this Service proves that one of this namespace's rules matched
+	case w.delegated != nil && o.namespace == w.namespaces[1]:
 		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
 		return []string{o.namespace + "/missing"}
@@ -261,7 +269,7 @@ func (w *world) drawBackends(o *object) []string {
 func onObject(f *filter) bool { return f.inRule == "" && f.setting == "" }
 func onRule(f *filter) bool   { return f.inRule != "" }
 
-// withFilter draws one more filter, unless it clashes with the present ones.
+// withFilter returns present plus one random filter, unless the new filter conflicts with the others. place is onObject or onRule.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
 	fitting := where(slices.Concat(filters, w.ofPolicies), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
 	often := where(fitting, func(f *filter) bool { return f.often })
@@ -275,7 +283,8 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 	return append(slices.Clone(present), f)
 }
 
-// spoil gives the object a mistake. Half of the time it prefers those that are possible in a cluster, which are specific to a filter.
+// addMistake makes the object invalid. It chooses either from the mistakes that an API server would accept, which mostly concern one
+// filter, or from those that are only possible in files. With files, both groups are equally likely for routes and Secrets.
 func (w *world) spoil(o *object) {
 	text, anywhere := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != edgePolicy && o.kind != gateway
 	possible := where(mistakes, func(m *mistake) bool {
@@ -337,12 +346,13 @@ func (o *object) crossesNamespaces(r rule) bool {
 	return !strings.HasPrefix(r.backends[0], o.namespace+"/")
 }
 
+// change replaces an object with a randomly edited version, which has a mistake about half of the time.
 func (w *world) change(old *object) {
 	o := new(*old)
 	o.rules, o.previous, o.step, o.mistake = slices.Clone(old.rules), old, w.step, nil
 	n := w.IntN(10)
 	if w.focus != nil && w.oneIn(2) {
-		n = pick(w, 1, 5, 9) // a filter is added, a rule is withdrawn, or one is added
+		n = pick(w, 1, 5, 9) // selects one of the cases below: add a filter, remove a rule, or add a rule
 	}
 	switch {
 	case o.kind == secret || o.kind == grant || o.kind == edgePolicy || o.kind == gateway && n < 3:

@@ -1,6 +1,6 @@
-// Package quickstart tests the README's first command as a newcomer lives it: the requests of
-// scripts/quickstart.sh, a manifest edited while it serves, and an end that leaves nothing behind.
-// It runs the real binary and a real nginx on the script's own ports.
+// Package quickstart tests scripts/quickstart.sh, the first command in the README. It checks the script's example requests, that an
+// edited manifest takes effect, and that the script cleans up after itself. It runs the real binary and nginx on the script's fixed
+// ports.
 package quickstart
 
 import (
@@ -24,15 +24,15 @@ import (
 
 const (
 	root    = "../../.."
-	patient = 2 * time.Minute // for a machine that builds beside the test
+	patient = 2 * time.Minute // long enough for a machine that is compiling at the same time
 )
 
-// run is one run of the script, in a session of its own by which its processes are known.
+// scriptRun is one execution of the script. It runs in its own Unix session, by which the test finds all its processes.
 type run struct {
 	cmd   *exec.Cmd
 	tmp   string // its TMPDIR
 	lines chan string
-	seen  []string
+	seen  []string // the output lines read so far
 }
 
 func start(t *testing.T, env ...string) *run {
@@ -44,7 +44,7 @@ func start(t *testing.T, env ...string) *run {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(tmp) })
-	// nginx's workers, another user, pass through.
+	// nginx's workers may run as another user, and must be able to enter the folder.
 	if err := os.Chmod(tmp, 0o711); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func start(t *testing.T, env ...string) *run {
 		for _, pid := range r.processes(t) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		for range r.lines { // until the pipe is closed
+		for range r.lines { // drain the output, so that the reading goroutine can exit
 		}
 		_ = out.Close()
 		if t.Failed() {
@@ -84,7 +84,7 @@ func start(t *testing.T, env ...string) *run {
 	return r
 }
 
-// until reads the script's output up to a line that holds the text.
+// awaitOutput reads the script's output up to the first line that contains text.
 func (r *run) until(t *testing.T, text string) {
 	t.Helper()
 	deadline := time.After(patient)
@@ -104,7 +104,7 @@ func (r *run) until(t *testing.T, text string) {
 	}
 }
 
-// end waits for the script and gives its exit status.
+// awaitExit waits for the script to exit, and returns its exit code.
 func (r *run) end(t *testing.T) int {
 	t.Helper()
 	deadline := time.After(patient)
@@ -122,7 +122,7 @@ func (r *run) end(t *testing.T) int {
 	}
 }
 
-// leavesNothing checks for processes of the session, files, and listeners.
+// expectCleanedUp checks that the script has left no processes, temporary files or listening ports behind.
 func (r *run) leavesNothing(t *testing.T) {
 	t.Helper()
 	for _, pid := range r.processes(t) {
@@ -146,7 +146,7 @@ func (r *run) leavesNothing(t *testing.T) {
 	}
 }
 
-// processes gives the live processes of the script's session (field 6 of /proc/PID/stat, see proc(5)).
+// processes returns the PIDs of the script's session, without zombies. The session ID is field 6 of /proc/PID/stat (see proc(5)).
 func (r *run) processes(t *testing.T) []int {
 	t.Helper()
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -167,7 +167,8 @@ func (r *run) processes(t *testing.T) []int {
 	return pids
 }
 
-// splitStat gives the PID and the fields from the third on: the second, a name in parentheses, may hold anything.
+// splitStat returns the PID of a /proc/PID/stat line, and its fields from the third on. It skips the second field, the command name in
+// parentheses, because that can contain spaces and parentheses.
 func splitStat(text string) (int, []string) {
 	pid, err := strconv.Atoi(strings.SplitN(text, " ", 2)[0])
 	if err != nil {
@@ -176,7 +177,7 @@ func splitStat(text string) (int, []string) {
 	return pid, strings.Fields(text[strings.LastIndex(text, ")")+1:])
 }
 
-// named gives the PID of the session's process whose command line holds the words.
+// findProcess returns the PID of the script's process whose command line contains words.
 func (r *run) named(t *testing.T, words string) int {
 	t.Helper()
 	for _, pid := range r.processes(t) {
@@ -189,7 +190,7 @@ func (r *run) named(t *testing.T, words string) int {
 	return 0
 }
 
-// status asks the proxy for a path of a host; 0 when it does not answer.
+// getStatus sends a request through the proxy and returns its status, or 0 if there is no response.
 func status(ctx context.Context, host, path string) int {
 	return httpclient.Client{Timeout: 2 * time.Second}.Get(ctx, "http://127.0.0.1:8080"+path, "Host: "+host).Status
 }
@@ -201,7 +202,7 @@ func becomes(t *testing.T, host, path string, want int) {
 		if got = status(t.Context(), host, path); got == want {
 			return
 		}
-		time.Sleep(20 * time.Millisecond) // a file system tells nobody when its watcher has acted
+		time.Sleep(20 * time.Millisecond) // poll, because nothing signals when the daemon has noticed an edit
 	}
 	t.Fatalf("%s%s answers %d, want %d", host, path, got, want)
 }
@@ -232,7 +233,7 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	r.until(t, "/login?code=")
 	r.until(t, "Ctrl-C ends everything")
 	go func() {
-		for range r.lines { // what the daemon logs from here on
+		for range r.lines { // discard further output, so that the script does not block
 		}
 	}()
 	becomes(t, "blog.localhost", "/feed", 200)
@@ -248,7 +249,7 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	becomes(t, "blog.localhost", "/news", 200)
 	becomes(t, "blog.localhost", "/feed", 404)
 
-	// As a terminal does it: to every process of the group.
+	// Send SIGINT to the whole process group, as a terminal does for Ctrl-C.
 	if err := syscall.Kill(-r.cmd.Process.Pid, syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}

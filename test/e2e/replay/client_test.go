@@ -21,24 +21,27 @@ import (
 	"headgate/test/kit/product"
 )
 
-// request is one of a client. Only Host and Path are required.
+// request is a client request that was recorded against ingress-nginx, and that the tests replay against headgate. Only Host and Path
+// are required.
 type request struct {
 	Host, Path, Method, Version string
 	Headers                     headers // the value "<none>" leaves out a header, such as Host
-	Body                        *int    // bytes
+	Body                        *int    // the size of the body in bytes, or nil for none
 	Chunked, H2, TLS            bool
 	SNI                         string
 	Cert                        string // the name of a client certificate
 	Src                         string // the client's address
-	Proxy                       []any  // the client's address and the port, for a PROXY header
+	Proxy                       []any  // the client IP and destination port for a PROXY protocol header
 }
 
+// response is everything that the test observed for one request.
 type answer struct {
-	status, certificate, body string
+	status, certificate, body string // status is a code or an error text; certificate is the server's common name
 	headers                   headers
-	calls                     []call // what the mocks got meanwhile
+	calls                     []call // the requests that the mock servers received meanwhile
 }
 
+// send replays a request on a new connection.
 func (w *world) ask(t *testing.T, r request) (a answer) {
 	t.Helper()
 	r.Method = cmp.Or(r.Method, http.MethodGet)
@@ -73,6 +76,7 @@ func (r request) body() []byte {
 	return bytes.Repeat([]byte("x"), *r.Body)
 }
 
+// encodeHTTP1 returns the request in HTTP/1 wire format.
 func (r request) wire() []byte {
 	all, body := slices.Clone(r.Headers), r.body()
 	if !slices.ContainsFunc(all, func(h header) bool { return strings.EqualFold(h[0], "host") }) {
@@ -108,8 +112,9 @@ func (w *world) overHTTP1(c net.Conn, r request) (a answer, err error) {
 			a.certificate = "built-in"
 		}
 	}
-	_, _ = c.Write(r.wire()) // the answer may come before the end of the body
+	_, _ = c.Write(r.wire()) // the gateway may respond and close before it has read the whole body
 	in := bufio.NewReader(c)
+	// Skip informational responses.
 	for a.status = "100"; a.status == "100" || a.status == "103"; {
 		var first string
 		if first, a.headers = readHead(in); first == "" {
@@ -136,7 +141,7 @@ func gunzip(packed []byte) ([]byte, error) {
 	return io.ReadAll(plain)
 }
 
-// overHTTP2 sends the headers that curl sends, with which these requests were recorded.
+// overHTTP2 sends the request over HTTP/2. It adds curl's default headers, because the HTTP/2 cases were recorded with curl.
 func (r request) overHTTP2(c net.Conn) (a answer, err error) {
 	var body io.Reader = bytes.NewReader(r.body())
 	if r.Chunked {

@@ -11,11 +11,14 @@ import (
 	"strings"
 )
 
-// fields are an answer as it was recorded: status, cert, body and resp.HEADER. For each mock that was reached (backend, auth or errors),
-// ROLE is its Service and the request line, and ROLE.HEADER, ROLE.body, ROLE.sni and ROLE.calls say what it got.
+// fields is the flat form in which a response of ingress-nginx was recorded, and in which headgate's response is compared with it. The
+// keys are:
+//   - status, cert, body and resp.<header> for the response that the client received.
+//   - backend, auth and errors for each kind of mock server that was reached. The value is its Service and the request line.
+//   - <kind>.<header>, <kind>.body, <kind>.sni and <kind>.calls for the details of the request to that mock.
 type fields map[string]string
 
-// UnmarshalJSON takes numbers as texts.
+// UnmarshalJSON converts numbers to strings.
 func (f *fields) UnmarshalJSON(text []byte) error {
 	var values map[string]any
 	err := json.Unmarshal(text, &values)
@@ -41,7 +44,7 @@ func (f fields) quote(name string) string {
 	return strconv.Quote(f[name])
 }
 
-// add joins the values of a header that is repeated.
+// add stores a normalized value. It joins the values of a repeated header with " ++ ".
 func (f fields) add(name, value string) {
 	if f.has(name) {
 		f[name] += " ++ "
@@ -49,7 +52,7 @@ func (f fields) add(name, value string) {
 	f[name] += steady(value)
 }
 
-// unsteady is what differs from run to run, with what stands for it.
+// volatileValues lists the values that change from run to run, and their placeholders.
 var unsteady = []struct {
 	pattern *regexp.Regexp
 	name    string
@@ -60,7 +63,8 @@ var unsteady = []struct {
 	{regexp.MustCompile(regexp.QuoteMeta(gatewayAddress) + `\b`), "<gateway>"},
 }
 
-// steady writes bytes as the recording has them: as Latin-1, without what is unsteady, and abridged if they are many.
+// normalizeValue converts a value to the form in the recording. It replaces volatile parts, decodes the bytes as Latin-1, and shortens
+// a long value to its start, its length and a hash.
 func steady(value string) string {
 	for _, u := range unsteady {
 		value = u.pattern.ReplaceAllLiteralString(value, u.name)
@@ -77,12 +81,14 @@ func steady(value string) string {
 }
 
 var (
-	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`)
+	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`) // an affinity cookie of either product
 	ownPage       = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
-	forMocks      = regexp.MustCompile(`^x-(auth-|error-)?want-`)
+	forMocks      = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
 	notRecorded   = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
 )
 
+// flatten converts a response to fields. It masks the details that may differ between the products: the values of affinity cookies,
+// the order of their attributes, and the text of built-in error pages.
 func (a answer) flatten() fields {
 	f := fields{"status": a.status}
 	if a.certificate != "" {

@@ -15,14 +15,14 @@ import (
 	"time"
 )
 
-// call is a request that a mock got. It says in headers what it wants for an answer: see want.
+// call is a request that one of the mock servers behind the gateway received. Its headers control the mock's response (see instruction).
 type call struct {
 	role       string // backend, auth or errors
-	service    string // its name, or else the address of the pod
-	line       string
+	service    string // the Service's name or, if that is unknown, the pod's IP
+	line       string // the request line
 	headers    headers
 	bodyBytes  int
-	serverName string // "" without TLS
+	serverName string // the SNI name, or "" without TLS
 }
 
 func (w *world) takeCalls() (calls []call) {
@@ -50,7 +50,7 @@ func (w *world) converse(conn net.Conn) {
 		if !ok {
 			return
 		}
-		// A slow backend. It is ten times as slow as it was, so that a time-out comes first on a busy machine, too.
+		// Simulate a slow backend. Pause ten times as long as in the recording, so that the gateway times out first even on a busy machine.
 		if pause, err := time.ParseDuration(c.want("sleep") + "s"); err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(10 * pause))
 			_, _ = in.Peek(1) // ends when the gateway gives up
@@ -70,6 +70,7 @@ func (w *world) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 		return c, false
 	}
 	c.role, c.bodyBytes = "backend", len(body)
+	// The gateway marks authentication calls with X-Sent-From, and requests for error pages with X-Code.
 	if c.headers.get("x-sent-from") != "" {
 		c.role = "auth"
 	} else if c.headers.get("x-code") != "" {
@@ -86,8 +87,13 @@ func (w *world) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 	return c, true
 }
 
-// want returns the wish of the client for this mock: status, headers (JSON), big (bytes of a cookie), times (that the body is repeated),
-// sleep (seconds), or raw (all of the answer, in JSON).
+// instruction returns the value of a header by which the client controls this mock, such as X-Want-Status. The names are:
+//   - status: the status code.
+//   - headers: a JSON list of header lines.
+//   - big: the size of an additional cookie, in bytes.
+//   - times: how often to repeat the body.
+//   - sleep: a delay in seconds.
+//   - raw: the whole response, as a JSON string.
 func (c call) want(what string) string {
 	return c.headers.get(map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}[c.role] + what)
 }
@@ -96,7 +102,7 @@ func (c call) status() string {
 	if c.role != "auth" || !strings.Contains(c.line, "/policy") {
 		return cmp.Or(c.want("status"), c.headers.get("x-code"), "200")
 	}
-	// A server with rules by host: one host is open, and all others need a login.
+	// The paths /policy and /policy-host imitate an authentication server that allows one host and requires a login for all others.
 	claim := "x-original-url"
 	if strings.Contains(c.line, "/policy-host") {
 		claim = "x-forwarded-host"
@@ -109,7 +115,7 @@ func (c call) status() string {
 
 func (c call) answerHeaders() (lines []string) {
 	wanted := c.want("headers")
-	_ = json.Unmarshal([]byte(wanted), &lines) // none if there is no such wish
+	_ = json.Unmarshal([]byte(wanted), &lines) // without the instruction, lines stays empty
 	if bytes, err := strconv.Atoi(c.want("big")); err == nil {
 		lines = append(lines, "Set-Cookie: big="+strings.Repeat("x", bytes))
 	}
@@ -122,7 +128,7 @@ func (c call) answerHeaders() (lines []string) {
 	return slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, ":") })
 }
 
-// answer returns the bytes of the answer, and whether the connection ends with it.
+// rawResponse returns the bytes of the response, and whether to close the connection afterwards.
 func (c call) answer() (text string, last bool) {
 	upgrade, connection := c.headers.get("upgrade"), strings.ToLower(c.headers.get("connection"))
 	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.want("status") == "" {
@@ -145,7 +151,7 @@ func (c call) answer() (text string, last bool) {
 	return text, strings.HasSuffix(c.line, "1.0") || connection == "close"
 }
 
-// answerGRPC says in headers Got-* what has arrived.
+// serveGRPC is the mock gRPC backend. It echoes the request in response headers with the prefix "Got-".
 func answerGRPC(out http.ResponseWriter, r *http.Request) {
 	bytes, _ := io.Copy(io.Discard, r.Body)
 	r.Header.Del("Content-Length")

@@ -13,20 +13,20 @@ import (
 	"headgate/test/kit/product"
 )
 
-// recordedCase is a few objects, and what ingress-nginx did with requests for them. The cases of a suite share the ConfigMap, the flags
-// of the controller, and one gateway.
+// recordedCase holds Kubernetes objects, and the requests and responses that were recorded while ingress-nginx served them. All cases
+// of a suite share the controller's ConfigMap and flags, and are replayed against one gateway.
 type recordedCase struct {
 	Suite, Name      string
 	ConfigMap, Flags map[string]string
-	// In the data of a Secret, {"file": "wild.crt"} stands for a certificate or key that the test makes.
+	// In a Secret's data, {"file": "wild.crt"} is a placeholder for a certificate or key that the test generates.
 	Objects   []json.RawMessage
 	Exchanges []exchange
 }
 
 type exchange struct {
 	Request request
-	Answer  fields
-	// Skip and Only are patterns of the fields that are not compared, and of the only ones that are.
+	Answer  fields // ingress-nginx's response, with keys such as "status", "resp.location" and "backend.host"
+	// Skip and Only hold glob patterns of field names. Fields that match Skip are ignored. If Only is set, all others are ignored too.
 	Skip, Only []string
 }
 
@@ -47,7 +47,7 @@ func readRecording(t *testing.T) (cases []recordedCase) {
 	return cases
 }
 
-// differences lists the fields in which an answer is not the recorded one, sorted.
+// differences returns the sorted names of the fields in which got differs from the recorded response.
 func (e exchange) differences(got fields) (names []string) {
 	for _, side := range []fields{e.Answer, got} {
 		for name := range side {
@@ -72,7 +72,7 @@ func (e exchange) compares(name string, got fields) bool {
 		})
 	}
 	if role, _, isDetail := strings.Cut(name, "."); isDetail && e.Answer.has(role) != got.has(role) {
-		return false // it is enough to say that only one of them has reached that mock
+		return false // only one product reached this mock; that is reported once, not for each header
 	}
 	if !e.Answer.has(name) && matches(additions) {
 		return false
@@ -80,10 +80,10 @@ func (e exchange) compares(name string, got fields) bool {
 	return (e.Only == nil || matches(e.Only)) && !matches(e.Skip)
 }
 
-// allowances are those of one case in on-purpose.tsv, each with whether a difference has needed it.
+// allowances holds the intended differences of one case, from on-purpose.tsv. The value says whether the difference has occurred.
 type allowances map[string]bool
 
-// readAllowances returns them by "suite/name".
+// readAllowances returns the allowances of all cases, by "suite/name".
 func readAllowances(t *testing.T) map[string]allowances {
 	t.Helper()
 	all := map[string]allowances{}
@@ -103,7 +103,8 @@ func readAllowances(t *testing.T) map[string]allowances {
 	return all
 }
 
-// allow reports whether a field may differ in the exchange with this number, from 1.
+// allow reports whether a field may differ in the given exchange, counted from 1, and marks the allowance as used. "2:body" allows any
+// body in the second exchange, "2:body=x" allows one value, and "2:status=400" allows all differences if the status is 400.
 func (a allowances) allow(number int, name string, got fields) (allowed bool) {
 	for _, what := range []string{name, name + "=" + got[name], "status=" + got["status"]} {
 		allowance := fmt.Sprintf("%d:%s", number, what)

@@ -1,5 +1,7 @@
-// Package replay compares headgate with ingress-nginx: with its recorded answers (see testdata/README.md), and with the pods that
-// it picks. The recording has fixed addresses and ports, so the tests need a network namespace, and run one after the other.
+// Package replay checks that headgate behaves like ingress-nginx. It replays recorded requests and compares the responses (see
+// testdata/README.md), and checks that both products choose the same pods. testdata/on-purpose.tsv lists the intended differences.
+//
+// The recording uses fixed addresses and ports, so the tests need a network namespace and cannot run in parallel.
 package replay
 
 import (
@@ -57,7 +59,7 @@ func (w *world) replay(t *testing.T, c recordedCase, allowed allowances) {
 
 const ingressClass = `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx"}, "spec": {"controller": "k8s.io/ingress-nginx"}}`
 
-// settings are those of a gateway that replaces ingress-nginx. compat holds further keys of compat.ingressNginx.
+// gatewayConfig returns the configuration of a gateway that replaces ingress-nginx. compat holds YAML fields of compat.ingressNginx.
 func settings(compat string) string {
 	return fmt.Sprintf(`takeOverIngressNginx: true
 compat: {ingressNginx: {%s}}
@@ -88,7 +90,7 @@ func (w *world) serve(t *testing.T, cases []recordedCase) {
 	g.Settle(t)
 }
 
-// manifests returns each object of the cases once, and tells the mocks which Services they are.
+// manifests returns the objects of the cases without duplicates. It also records which Service each pod IP belongs to, for the mocks.
 func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []string) {
 	services, seen := map[string]string{}, map[string]bool{}
 	for _, c := range cases {
@@ -112,7 +114,7 @@ func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []strin
 			}
 		}
 	}
-	for pod := 11; pod <= 15; pod++ { // those of all Services with several pods
+	for pod := 11; pod <= 15; pod++ { // all Services with several pods share these IPs, and any of them may be chosen
 		services[fmt.Sprint("10.244.0.", pod)] = "<pod>"
 	}
 	w.mu.Lock()
@@ -123,6 +125,7 @@ func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []strin
 
 var file = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
 
+// insertCertificates replaces placeholders such as {"file": "wild.crt"} with the base64 of a generated certificate or key.
 func (w *world) withFiles(object string) string {
 	return file.ReplaceAllStringFunc(object, func(reference string) string {
 		name := file.FindStringSubmatch(reference)

@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// theirBackend picks pods as the Lua code of ingress-nginx v1.15.1 does.
+// referenceBackend predicts which pod ingress-nginx v1.15.1 would choose for a hash key or a session cookie.
 type theirBackend struct {
 	name string   // namespace-service-port
 	pods []string // address:port
@@ -22,7 +22,7 @@ type theirBackend struct {
 
 func md5Of(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) }
 
-// hashed returns the pod with the next of 160 points at or after the key.
+// podForKey implements consistent hashing. Each pod has 160 points on a ring, and the first point at or after the key's hash wins.
 func (b theirBackend) hashed(key string) (winner string) {
 	least := uint32(math.MaxUint32)
 	for _, pod := range b.pods {
@@ -41,7 +41,8 @@ func (b theirBackend) cookie(key string) string {
 	return "INGRESSCOOKIE=" + key + "|" + md5Of(md5Of(b.name)+b.name)
 }
 
-// session returns the cookie of the nth client and its pod.
+// session returns a cookie that ingress-nginx could have given to the n-th client, and that client's pod. In persistent mode, the
+// cookie identifies a pod. In balanced mode, it holds an arbitrary key that is hashed.
 func (b theirBackend) session(mode string, n int) (cookie, pod string) {
 	if mode == "persistent" {
 		pod = b.pods[n%len(b.pods)]
@@ -51,7 +52,7 @@ func (b theirBackend) session(mode string, n int) (cookie, pod string) {
 	return b.cookie(key), b.hashed(key)
 }
 
-// find returns the pod of a cookie, or "" if it is not one of this backend.
+// podForCookie returns the pod that a cookie leads to, or "" if the cookie belongs to another backend.
 func (b theirBackend) find(mode, cookie string) string {
 	key, _, _ := strings.Cut(strings.TrimPrefix(cookie, "INGRESSCOOKIE="), "|")
 	if cookie != b.cookie(key) {
@@ -67,13 +68,15 @@ func (b theirBackend) find(mode, cookie string) string {
 }
 
 func ingress(name, host, service, port, annotations string) string {
+	// Add the ingress-nginx prefix to each of the comma-separated annotations.
 	annotations = strings.ReplaceAll(", "+annotations, ", ", ", nginx.ingress.kubernetes.io/")[2:]
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: t, annotations: {%s}},
-  spec: {ingressClassName: nginx, rules: [{host: %s, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {%s}}}}]}}]}}`,
+  spec: {ingressClassName: nginx, rules: [{host: %s, http: {paths: [
+      {path: /, pathType: Prefix, backend: {service: {name: %s, port: {%s}}}}]}}]}}`,
 		name, annotations, host, service, port)
 }
 
-// sticky is a host with a session cookie, and the backends that its clients may be bound to.
+// stickyHost is a host with cookie affinity, and the backends to which its clients can be bound.
 type sticky struct {
 	host, mode string
 	backends   []theirBackend
@@ -93,6 +96,7 @@ func (w *world) visit(t *testing.T, r request) (pod, cookie string) {
 	return a.calls[0].service + ":8080", cookie
 }
 
+// expectSessionKept checks that a cookie leads to the pod want, and that the gateway does not replace it.
 func (w *world) stays(t *testing.T, host, cookie, want string) {
 	t.Helper()
 	if pod, set := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || set != "" {
@@ -110,7 +114,7 @@ func (w *world) keepsTheirSessions(t *testing.T, sites []sticky) {
 	}
 }
 
-// hashedRequests returns requests for the hosts with upstream-hash-by, by their keys.
+// hashedRequests returns requests for the hosts that use upstream-hash-by. The map's keys are the resulting hash keys.
 func hashedRequests() map[string]request {
 	all := map[string]request{"user:": {Host: "user.test"}, "": {Host: "header.test"}}
 	for n := range clients {
@@ -136,7 +140,8 @@ func stickySites(web, next theirBackend) (sites []sticky, manifests []string) {
 	return sites, manifests
 }
 
-// TestSameEndpoints follows a gateway that gets the setting while it has sessions of its own.
+// With the setting sameEndpoints, headgate chooses the same pods as ingress-nginx and writes cookies in its format, so that both can
+// serve the same clients. Cookies of ingress-nginx work even without the setting, and headgate's own sessions survive turning it on.
 func TestSameEndpoints(t *testing.T) {
 	w, g := newWorld(t), product.NewGateway(t, settings("sameEndpoints: false"))
 	web := theirBackend{"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"}}
@@ -150,7 +155,7 @@ func TestSameEndpoints(t *testing.T) {
 	g.Start()
 	g.Settle(t)
 	w.keepsTheirSessions(t, sites)
-	var own [][3]string
+	var own [][3]string // host, cookie and pod
 	for _, s := range sites {
 		for range clients {
 			pod, cookie := w.visit(t, request{Host: s.host})

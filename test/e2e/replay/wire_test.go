@@ -9,7 +9,10 @@ import (
 	"strings"
 )
 
-// header is a name and a value. Client and mocks do not use net/http for HTTP/1: it would refuse or repair what some cases are about.
+// This file has a minimal HTTP/1 parser for the test client and the mock servers. They avoid net/http, because it would reject or
+// repair the malformed messages that some cases test.
+//
+// header is a name and a value.
 type header [2]string
 
 type headers []header
@@ -29,7 +32,7 @@ func readLine(in *bufio.Reader) string {
 	return strings.TrimRight(line, "\r\n")
 }
 
-// readHead returns the first line, which is "" at the end of the connection, and the headers with names in lower case.
+// readHead returns the request or status line, and the headers with lower-case names. The line is "" if the connection has ended.
 func readHead(in *bufio.Reader) (first string, all headers) {
 	if first = readLine(in); first == "" {
 		return "", nil
@@ -41,7 +44,8 @@ func readHead(in *bufio.Reader) (first string, all headers) {
 	return first, all
 }
 
-// readBody reads a body as its headers frame it. Without such headers it reads unframed.
+// readBody reads a chunked body, or a body with a Content-Length. If the headers specify neither, it reads all of fallback, which is
+// the connection for a response and an empty reader for a request.
 func readBody(in *bufio.Reader, all headers, unframed io.Reader) ([]byte, error) {
 	if strings.Contains(all.get("transfer-encoding"), "chunked") {
 		body, err := io.ReadAll(httputil.NewChunkedReader(in))

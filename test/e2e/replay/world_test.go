@@ -15,7 +15,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The addresses of the recording. All are local to the namespace of the tests.
+// These addresses were used when the responses of ingress-nginx were recorded. All are local in the tests' network namespace.
 const (
 	gatewayAddress  = "192.0.2.2"
 	clientAddress   = "198.51.100.7"
@@ -23,13 +23,13 @@ const (
 	externalAddress = "10.244.0.250" // a server outside the cluster
 )
 
-// world is what surrounds the gateway: certificates, DNS, and mocks that answer for every pod.
+// environment is everything around the gateway under test: certificates, a DNS server, and mock servers that stand in for all pods.
 type world struct {
 	certificates map[string]*tls.Certificate // by common name
 
 	mu       sync.Mutex        // guards the rest
-	services map[string]string // names, by the address of a pod
-	calls    []call
+	services map[string]string // Service names by pod IP
+	calls    []call            // the requests that the mocks have received
 }
 
 func newWorld(t *testing.T) *world {
@@ -74,7 +74,8 @@ func listen(t *testing.T, address string) net.Listener {
 	return l
 }
 
-// answerDNS knows no Service, like any server outside a cluster. Names that begin with "ext." lead to a mock, and others to the gateway.
+// serveDNS acts as a DNS server outside the cluster, so it knows no Service names. Names that start with "ext." resolve to a mock
+// server, and all other names to the gateway.
 func answerDNS(out dns.ResponseWriter, query *dns.Msg) {
 	reply, q := new(dns.Msg).SetReply(query), query.Question[0]
 	reply.RecursionAvailable = true

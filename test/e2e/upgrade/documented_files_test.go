@@ -12,7 +12,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// sampleFolders says where release04 keeps the samples of each folder in docs/reference/files.md.
+// The upgrade tests check that the current code can read sample files that release 0.4 wrote. This file makes sure that there is a
+// sample for every path that docs/reference/files.md documents.
+//
+// sampleFolders maps each documented folder to the glob pattern of its samples in the test data.
 var sampleFolders = map[string]string{
 	"/etc/headgate/":     "etc",
 	"/var/lib/headgate/": "*state",
@@ -20,7 +23,7 @@ var sampleFolders = map[string]string{
 	"/var/log/headgate/": "log",
 }
 
-// withoutSample says why a documented path has no sample. List a file that release 0.4 does not write here, too.
+// withoutSample gives the reason for each documented path that has no sample. Add files that are newer than release 0.4 here.
 var withoutSample = map[string]string{
 	"/etc/headgate/kubeconfig":          "Kubernetes defines its format",
 	"/var/lib/headgate/served.json":     "release 0.4 does not have it",
@@ -57,7 +60,7 @@ func hasSample(path string) bool {
 	return false
 }
 
-// documentedPaths returns the paths in the first column of files.md. A relative one belongs to the last absolute folder above it.
+// documentedPaths returns the paths in the first column of the tables in files.md. A relative path continues the last absolute path.
 func documentedPaths(t *testing.T) []string {
 	t.Helper()
 	page := strings.Replace(string(read(t, "../../../docs/reference/files.md")), "cache00/` to `cache63/", "cache*/", 1)

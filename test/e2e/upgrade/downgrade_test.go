@@ -37,11 +37,11 @@ func listedKeys(section string) []string {
 	return keys
 }
 
-// An older release exits if the configuration has a key that it does not know, so the manual must list all of those. The files
-// testdata/keys-*.txt have the keys from the configuration reference of each release.
+// An older release exits if its configuration has an unknown key, so the downgrade instructions must list every newer key.
+// testdata/keys-<release>.txt has the keys that each release knows.
 func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 	var listed []string
-	for _, release := range []string{"0.4", "0.3", "0.2"} { // each list continues the one before it
+	for _, release := range []string{"0.4", "0.3", "0.2"} { // each section adds to the keys of the previous sections
 		listed = append(listed, listedKeys(downgradeSection(t, "Back to "+release))...)
 		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
 		for _, key := range config.Keys() {
@@ -53,6 +53,7 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 	}
 }
 
+// This test runs the manual's script for exporting an ACME certificate before a downgrade, against a sample state folder.
 func TestTheDowngradeKeepsTheCertificatesOfACME(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("jq"))
 	blocks, _ := markdown.Split(downgradeSection(t, "Keep the certificates of ACME"))

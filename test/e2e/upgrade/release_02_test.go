@@ -15,11 +15,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release02 was written by the daemon and the VIP process of release 0.2. They served site.yaml as the first release did, and at first good
-// versions of torn.yaml, of the HTTPRoute and of the ConfigMap (3m). A Service that is gone had 192.0.2.23, which the Service kernel
-// would get otherwise. The manifest extra was applied, a token was created, and the gossip key was rotated once.
-// The folder gateway-api is of a daemon with a cluster; sync/source/kubewatch tests it. The default certificate is left out: it is
-// plain PEM, and its key does not belong into the repository.
+// release02 holds the files that release 0.2 left on a host. The tests check that the current release can take them over. The host had
+// this history:
+//   - It served site.yaml, like the sample of the first release.
+//   - It served valid versions of torn.yaml, the HTTPRoute and the ConfigMap (body size 3m), which then became invalid.
+//   - A Service that was later deleted had 192.0.2.23, so the Service "kernel" got 192.0.2.24 and must keep it.
+//   - Someone applied the manifest "extra", created an API token and rotated the gossip key once.
+//
+// The subfolder gateway-api comes from a daemon with a cluster, and package kubewatch tests it. The default certificate is omitted,
+// because it is ordinary PEM and its private key should not be in the repository.
 const release02 = "testdata/0.2"
 
 const settings02 = `
@@ -35,14 +39,16 @@ func newHost02(t *testing.T) host {
 	return newHostWithVIP(t, release02, "")
 }
 
-// newHostWithVIP has settings02, further settings, and the state of a sample that was written with those.
+// newHostWithVIP prepares a host with the stored files of a sample, settings02 plus the given settings, and a network interface for
+// its virtual IP address (VIP).
 func newHostWithVIP(t *testing.T, sample, settings string) host {
 	t.Helper()
 	key := filepath.Join(t.TempDir(), "gossip.key")
 	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
 	h := newHost(t, sample, fmt.Sprintf(settings02, key)+settings)
 	product.Must(t, os.Chmod(h.stored("gossip.keyring"), 0o600))
-	copyOf := func(manifest string) string { // it is named after the path
+	// The last good copy of a manifest is named after the hash of the manifest's path, so rename the copies for this test's folder.
+	copyOf := func(manifest string) string {
 		sum := sha256.Sum256([]byte(manifest))
 		return h.stored(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
 	}
@@ -55,15 +61,17 @@ func newHostWithVIP(t *testing.T, sample, settings string) host {
 	h.network.Up(t, "eth0")
 	h.network.Up(t, "eth1")
 	h.network.AddAddress(t, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
-	// The addresses of the Gateway and of the stream answer as if this host owned them.
+	// Make the addresses of the Gateway and the TCP stream local, as if this host owned those VIPs.
 	product.Must(t, h.network.Do(exec.CommandContext(t.Context(), "ip", "route", "add", "local", "192.0.2.28/31", "dev", "lo").Run))
 	return h
 }
 
+// Without any manifests, the host must serve the state that release 0.2 saved.
 func TestRelease02IsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
 	h.start(t)
+	// a pattern, followed by the command that must print it
 	h.await(t, `it listed 14 routes, 4 endpoints, 4 services, 1 secrets`, "status")
 	h.await(t, `serves +9 hosts`, "status")
 	h.servesSample02(t)
@@ -73,7 +81,7 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
-	product.Must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
+	product.Must(t, os.Remove(h.stored("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
 	h.await(t, `belongs to Ingress default/a-older`, "status")
 	h.await(t, `default/settings changes maxBodySize`, "status")
@@ -87,13 +95,13 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	}
 }
 
-// After a reboot, the VIP process and the stream process have only their files until the daemon has its cluster.
+// After a reboot, the VIP process and the stream process must work from their stored files until the daemon reaches the cluster.
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
 	newHost02(t).servesWithoutADaemon(t, "388d3f58")
 }
 
-// servesWithoutADaemon takes the ID of the gossip key that the sample's rotation has put in use.
+// checkServesWithoutDaemon starts only those two processes. keyID identifies the gossip key that is active in the sample.
 func (h host) servesWithoutADaemon(t *testing.T, keyID string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
@@ -119,7 +127,7 @@ func (h host) servesSample02(t *testing.T) {
 	}
 }
 
-// curl returns the answer, or why there is none.
+// curl runs curl in the host's network namespace, and returns its output or its error message.
 func (h host) curl(t *testing.T, arguments ...string) string {
 	t.Helper()
 	var out []byte

@@ -23,16 +23,19 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release03 is the state of the host of release02 after it had run release 0.3, with the manifests of both samples.
+// release03 holds the files that release 0.3 left on a host, which had been upgraded from the 0.2 sample and served the manifests of
+// both samples. The tests check that the current release can take these files over.
 //
-// The host had a plugin, an nginx directive and a GeoIP database, and could reach an ACME CA and an identity provider. A user logged
-// in (the file cookie), a response was cached, and 127.0.0.1 used two of the three requests of its quota. The folders secrets and
-// gateway-api, and webhook.json, come from a daemon with a real API server. The default certificate is left out, as for 0.2.
+// The host had a Lua plugin, an included nginx directive and a GeoIP database, and could reach an ACME CA and an identity provider. A
+// user logged in (see the file "cookie"), a response was cached, and 127.0.0.1 used two of the three requests of its quota.
+//
+// The subfolders secrets and gateway-api, and webhook.json, come from a daemon with a real API server. The default certificate is
+// omitted, to keep its private key out of the repository.
 const release03 = "testdata/0.3"
 
 var sample03 = policySample{dir: release03, recorded: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)}
 
-// policySample is the state of a host that has served the manifests of release02 and EdgePolicies, as release03 describes.
+// policySample is a set of stored files from a host with the history described at release03.
 type policySample struct {
 	dir string
 	// recorded is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
@@ -46,8 +49,8 @@ geoipDatabase: DIR/countries.mmdb
 acme: {email: ops@example.com, ca: "https://127.0.0.1:14000/dir"}
 `
 
-// newHost can reach neither the CA nor the provider, and its plugin, directive and database are damaged. So whatever it serves
-// comes from the stored files.
+// newHost prepares a host that cannot reach the CA or the identity provider, and whose plugin, directive and database are corrupt.
+// Everything that it serves must therefore come from the stored files.
 func (s policySample) newHost(t *testing.T) host {
 	t.Helper()
 	dir := product.PublicDir(t)
@@ -58,6 +61,7 @@ func (s policySample) newHost(t *testing.T) host {
 		product.Must(t, os.WriteFile(dir+file, []byte("damaged {"), 0o644))
 	}
 
+	// Run nginx through a wrapper that sets its clock back to the time of the recording.
 	clock := product.NewClock(t)
 	clock.Jump(t, time.Until(s.recorded))
 	wrapper := "#!/bin/sh\n"
@@ -67,9 +71,10 @@ func (s policySample) newHost(t *testing.T) host {
 	product.Must(t, os.WriteFile(dir+"/nginx", []byte(wrapper+"exec "+product.Proxy()+` "$@"`), 0o755))
 
 	h := newHostWithVIP(t, s.dir, strings.ReplaceAll(settings03, "DIR", dir))
-	// A key in the file would not do, because HEADGATE_TEST_PROXY overrides it.
+	// Set the binary in the environment, because HEADGATE_TEST_PROXY would override a setting in headgate.yaml.
 	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx")
-	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*")) // git keeps no owner, and the workers may be another user
+	// git does not store file owners, and nginx's workers may run as another user
+	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*"))
 	product.Must(t, err)
 	return h
 }
@@ -79,6 +84,7 @@ func TestRelease03IsServedWithoutASource(t *testing.T) {
 	sample03.isServedWithoutASource(t)
 }
 
+// checkServedWithoutManifests checks that the host serves its saved state while the manifests are missing.
 func (s policySample) isServedWithoutASource(t *testing.T) {
 	h := s.newHost(t)
 	h.start(t)
@@ -96,7 +102,7 @@ func (s policySample) isRebuiltFromItsManifests(t *testing.T) {
 	h := s.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(s.dir+"/manifests")))
-	product.Must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
+	product.Must(t, os.Remove(h.stored("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
 	h.await(t, `serves +16 hosts, 21 routes`, "status")
 	h.await(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
@@ -142,9 +148,9 @@ func (s policySample) line(t *testing.T, name string) string {
 	return strings.TrimSpace(string(read(t, s.dir+"/"+name)))
 }
 
-// A new host has no files, and takes the account and the certificates from the cluster.
+// A new host has no stored files, so it reads the ACME account and certificates from the Secrets that release 0.3 wrote.
 func TestACMESecretsOfRelease03AreRead(t *testing.T) {
-	// kubectl has saved a List, and the API server sends a SecretList.
+	// kubectl saved the sample with the kind List, but an API server responds with SecretList.
 	list := strings.Replace(sample03.line(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

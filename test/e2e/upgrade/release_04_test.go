@@ -15,14 +15,15 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// release04 was written by release 0.4 on a pair of hosts. It has these parts:
+// release04 holds the files that release 0.4 left on a pair of hosts. The tests check that the current release can take them over.
 //
-//   - state, etc, run, log, backup.tar.gz and join: the first host, after the steps that release03 describes.
-//   - new-host-state: the second host, while it lacked the plugin, the directive and the GeoIP database.
-//   - cluster-state: the first host with simulated API servers. It read one cluster at first, and then two, blue and green. The
-//     traffic was shifted, and green became the home.
+//   - state, etc, run, log, backup.tar.gz and join are from the first host. It had a login session, a quota, a cached response,
+//     an ACME certificate, a plugin, an included nginx directive and a GeoIP database (see release03).
+//   - new-host-state is from the second host, while it still lacked the plugin, the directive and the database.
+//   - cluster-state is from the first host with simulated API servers. It read one cluster, and later two, blue and green.
+//     The traffic was then shifted, and green became the home cluster, which supplies the routes.
 //
-// A file whose Go type is not exported is checked by release_test.go in the package that reads it.
+// Files whose Go types are not exported are checked by release_test.go in the packages that read them.
 const release04 = "testdata/0.4"
 
 var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
@@ -42,6 +43,7 @@ func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 	newHostWithVIP(t, release04, "").servesWithoutADaemon(t, "be0166d0")
 }
 
+// samples.Decode fails the test if decoding into the current Go type would lose a field of the file.
 func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	samples.Decode[compose.Kept](t, read(t, release04+"/state/last-good.json"))
 	samples.Decode[[]snapshot.Provider](t, read(t, release04+"/state/providers.json"))
@@ -59,6 +61,7 @@ func TestAcceptedConfigurationsOfRelease04AreValid(t *testing.T) {
 	}
 }
 
+// A join string holds the settings that a new host needs to join an existing group of hosts.
 func TestTheJoinStringOfRelease04IsRead(t *testing.T) {
 	sample := sample04.line(t, "join")
 	join, err := setup.ParseJoin(sample)

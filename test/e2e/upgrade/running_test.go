@@ -15,7 +15,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// guardedSite is an Ingress for the host NAME, with a policy of its own.
+// ingressWithPolicy returns an Ingress for the host <name>, and an EdgePolicy with the given spec that protects it.
 func guardedSite(name, spec string) string {
 	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s, namespace: shop}, spec: {%[2]s}}
 ---
@@ -24,7 +24,7 @@ func guardedSite(name, spec string) string {
  backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, spec)
 }
 
-// beginRequest sends all of a request but its last line. The returned function completes it, and checks the status of the response.
+// beginRequest sends a request without the blank line that ends its headers. The returned function completes it and checks the status.
 func beginRequest(t *testing.T, g *product.Gateway, hostname string) (expect func(status int)) {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", g.HTTP)
@@ -52,6 +52,7 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(backend.Close)
+	// A long list makes the policies large, and the proxy stores large policies separately from their routes.
 	var consumers strings.Builder
 	for i := range 200 {
 		fmt.Fprintf(&consumers, "consumer-number-%d, ", i)
