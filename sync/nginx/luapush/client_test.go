@@ -20,7 +20,7 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// serve answers on a unix socket and gives the client for it.
+// startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it.
 func serve(t *testing.T, h http.HandlerFunc) *Client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -78,6 +78,7 @@ func TestStateWithoutWorkers(t *testing.T) {
 	}
 }
 
+// TestKeys parses a listing of the proxy's shared memory, with lines of the forms "<name> <hash>" and "body/<hash>".
 func TestKeys(t *testing.T) {
 	c := serve(t, answerWith(200, "host/ h0\nhost/a.example h1\nbody/h0\nbody/h1\nbody/orphan\n"))
 	got, err := c.Keys(t.Context())
@@ -98,8 +99,8 @@ func TestRefusals(t *testing.T) {
 	for name, tc := range map[string]struct {
 		status int
 		body   string
-		want   error
-		text   string
+		want   error  // the sentinel error, if any
+		text   string // must appear in the error message
 	}{
 		"stale":      {409, `{"error":"stale","revision":9}`, ErrStale, "(revision 9)"},
 		"base":       {409, `{"error":"base","revision":9,"pusher":"other"}`, ErrBase, "(pusher other)"},
@@ -130,6 +131,8 @@ func TestSmallRecordsAreSplitByNumber(t *testing.T) {
 	}
 }
 
+// TestPush sends a state update that is too large for one request. It checks the size and the headers of each part, and that the parts
+// together contain all records in order.
 func TestPush(t *testing.T) {
 	var parts [][]byte
 	var headers []http.Header
@@ -139,6 +142,7 @@ func TestPush(t *testing.T) {
 			t.Error(err)
 		}
 		parts, headers = append(parts, b), append(headers, r.Header.Clone())
+		// The header has the form "3/42". The fake proxy commits the new revision with the last part.
 		k, n, _ := strings.Cut(r.Header.Get("X-Headgate-Part"), "/")
 		if k == n {
 			_, _ = io.WriteString(w, `{"revision":42}`)
@@ -159,6 +163,7 @@ func TestPush(t *testing.T) {
 	}
 	var back []luastate.Record
 	for i, p := range parts {
+		// Only the part with the single huge record may exceed the size limit.
 		if len(p) > PartBytes && p[0] != byte(luastate.OpBody) || len(p) > PartBytes && len(p) < luastate.MaxValueBytes {
 			t.Errorf("part %d has %d bytes", i+1, len(p))
 		}
@@ -187,6 +192,7 @@ func TestPush(t *testing.T) {
 			t.Fatalf("record %d differs", i)
 		}
 	}
+	// A push that does not depend on the proxy's current revision sends the base "*".
 	headers = nil
 	if _, err := c.Push(t.Context(), Push{AnyBase: true, Revision: 42, Records: records[41:]}); err != nil {
 		t.Fatal(err)
@@ -219,6 +225,7 @@ func TestCheckRegexes(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, `[null]`)
 	})
+	// The long pattern does not fit into the first request.
 	long := strings.Repeat("a", 100<<10)
 	got, err := c.CheckRegexes(t.Context(), []string{"/a", "/(", "/x", long})
 	if err != nil {
@@ -232,11 +239,11 @@ func TestCheckRegexes(t *testing.T) {
 		t.Errorf("%d requests", len(bodies))
 	}
 	if got, err := c.CheckRegexes(t.Context(), nil); err != nil || len(got) != 0 || len(bodies) != 2 {
-		t.Errorf("nothing asked: %v, %v", got, err)
+		t.Errorf("no patterns: %v, %v", got, err)
 	}
 	c = serve(t, answerWith(200, `[]`))
 	if _, err := c.CheckRegexes(t.Context(), []string{"/a"}); err == nil {
-		t.Error("an answer without a verdict was taken")
+		t.Error("a response with too few results was accepted")
 	}
 }
 
@@ -304,12 +311,13 @@ func FuzzRefusal(f *testing.F) {
 	f.Add(502, []byte("<html>"))
 	f.Fuzz(func(t *testing.T, status int, body []byte) {
 		if refusal(answer{status: status, body: body}).Error() == "" {
-			t.Error("nothing told")
+			t.Error("the error message is empty")
 		}
 	})
 }
 
-// A worker on its way out has done nothing: every call asks again, with its whole body.
+// After a reload, an exiting nginx worker rejects requests without acting on them. The client must retry, and send the whole body again.
+// The fake proxy rejects two of every three requests.
 func TestRetiredWorkersAreAskedAgain(t *testing.T) {
 	var refusals, bodies atomic.Int32
 	h := func(w http.ResponseWriter, r *http.Request) {
@@ -342,7 +350,7 @@ func TestRetiredWorkersAreAskedAgain(t *testing.T) {
 	}
 }
 
-// Where nobody else is left, the deadline ends the asking.
+// If only exiting workers respond, the client retries until its timeout and then reports their error.
 func TestRetiredWorkersOnly(t *testing.T) {
 	c := serve(t, answerWith(http.StatusServiceUnavailable, `{"error":"exiting"}`))
 	c.timeout = 50 * time.Millisecond

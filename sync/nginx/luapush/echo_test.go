@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// The Lua code of releases 0.1 and 0.2 answers unknown calls with 404.
+// Echo is the health check connection to an nginx worker. Releases 0.1 and 0.2 do not have it and respond with 404, which must become
+// ErrNoEcho. Any other error status must become a different error.
 func TestEchoOfOtherAnswers(t *testing.T) {
 	for status, old := range map[int]bool{http.StatusNotFound: true, http.StatusServiceUnavailable: false} {
 		path := filepath.Join(t.TempDir(), "s")

@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// answerOnce listens on a socket, answers the first connection with text once the head of the request is read, and
-// gives what it got.
+// serveOnce accepts one connection on a Unix socket, reads the request up to the end of its headers, and writes rawResponse.
+// If rawResponse is empty, it never responds. The returned channel delivers the bytes that were received.
 func answerOnce(t *testing.T, text string) (socket string, got <-chan string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "explain.sock")
@@ -26,7 +26,7 @@ func answerOnce(t *testing.T, text string) (socket string, got <-chan string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard := make(chan string, 1) // so that the goroutine ends when nobody reads
+	heard := make(chan string, 1) // buffered, because some tests never read it
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -58,6 +58,7 @@ func answerOnce(t *testing.T, text string) (socket string, got <-chan string) {
 	return socket, heard
 }
 
+// testProbe returns a request with a space in its path and two Host headers, to show that malformed requests are sent verbatim.
 func probe() Probe {
 	return Probe{
 		Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("10.0.0.1:80"),
@@ -65,6 +66,8 @@ func probe() Probe {
 	}
 }
 
+// TestExplain covers the client of `headgate explain`. It checks the bytes that are sent, and how the proxy's diagnostic headers are
+// parsed: X-Headgate-Explain has the router's decisions, and X-Headgate-Sent has the request that a backend would receive.
 func TestExplain(t *testing.T) {
 	host := "h"
 	route := &RouteView{
@@ -123,6 +126,7 @@ func TestExplainErrors(t *testing.T) {
 	if !errors.Is(err, ErrUnreachable) {
 		t.Errorf("no socket: %v", err)
 	}
+	// A line break or an empty header would split the probe into two requests.
 	for _, spoil := range []func(*Probe){
 		func(p *Probe) { p.Target = "/\r\nX: y" },
 		func(p *Probe) { p.Method = "GET\n" },
@@ -139,11 +143,11 @@ func TestExplainErrors(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := (Explainer{HTTP: socket}).Explain(ctx, probe()); err == nil {
-		t.Error("no error though nobody may wait")
+		t.Error("no error although the context is cancelled")
 	}
 	socket, _ = answerOnce(t, "")
 	if _, err := (Explainer{HTTP: socket, Timeout: 20 * time.Millisecond}).Explain(t.Context(), probe()); err == nil {
-		t.Error("no error though nobody answers")
+		t.Error("no error although the server never responds")
 	}
 }
 

@@ -29,10 +29,12 @@ func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn))
 	return path
 }
 
+// nginx is "full" when all its connections are in use. It then closes new connections unread, as this fake server does.
+// The client must not mistake that for a dead proxy.
 func TestFullIsNotDead(t *testing.T) {
 	path := acceptEach(t, func(net.Listener, net.Conn) {})
 	client := New(Config{Socket: path, FailFastWhenFull: true, Timeout: time.Minute})
-	for range 300 { // the close races with the write of the request
+	for range 300 { // repeat, because the server may close before or after the client writes
 		if _, err := client.State(t.Context()); !errors.Is(err, ErrFull) || errors.Is(err, ErrUnreachable) {
 			t.Fatalf("got %v, want only ErrFull", err)
 		}

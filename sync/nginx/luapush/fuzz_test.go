@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// FuzzState: whatever answers on the socket gives a state or an error, never a panic; and what was read can be
-// written and read again.
+// FuzzState checks that decoding the proxy's state never panics, and that a decoded state survives a JSON round trip.
 func FuzzState(f *testing.F) {
 	f.Add([]byte(`{"boot":"a","schema":1,"revision":7,"workers":[{"pid":1,"generation":"g","revision":7,"seenMs":3,"errors":["host/a: x"]}],"dict":{"capacity":1,"free":1},"loaded":{"from":"log","revision":1,"error":""}}`))
 	f.Add([]byte(`{"workers":{}}`))
@@ -30,7 +29,8 @@ func FuzzState(f *testing.F) {
 	})
 }
 
-// FuzzSighting: whatever the router says of a request is read or refused, and so are peers.
+// FuzzProbeResult checks that parsing the diagnostic headers for `headgate explain` never panics or silently drops a header.
+// It also feeds the second input to the parser of endpoint lists.
 func FuzzSighting(f *testing.F) {
 	f.Add(`{"host":"a","path":"/"}`, `{"request":"GET /x HTTP/1.1","host":"a"}`)
 	f.Add(`[]`, `{"request":" HTTP/ HTTP/1.1"}`)
@@ -43,7 +43,7 @@ func FuzzSighting(f *testing.F) {
 			t.Errorf("%q was lost", sent)
 		}
 		if _, err := ParsePeers(json.RawMessage(sent)); err != nil && err.Error() == "" {
-			t.Error("an error without words")
+			t.Error("the error message is empty")
 		}
 	})
 }

@@ -9,13 +9,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestView decodes the proxy's report about an upstream's endpoints ("peers"). A missing "share" must default to 1.
 func TestView(t *testing.T) {
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.URL.Query().Get("upstream"); r.URL.Path != "/v1/peers" || got != "shop/web/80#1" {
 			t.Errorf("asked %s for %q", r.URL.Path, got)
 		}
-		_, _ = io.WriteString(w, `{"upstream":"shop/web/80#1","revision":7,"pool":"headgate_3","algorithm":"ewma","panic":true,"queued":2,"peers":[
-			{"address":"10.0.0.1:80","weight":1,"draining":false,"down":false,"ejectedMs":4200,"ejections":3,"failures":5,"inFlight":1,"share":1,"ewmaMs":1.5},
+		_, _ = io.WriteString(w, `{"upstream":"shop/web/80#1","revision":7,"pool":"headgate_3","algorithm":"ewma",
+		    "panic":true,"queued":2,"peers":[
+			{"address":"10.0.0.1:80","weight":1,"draining":false,"down":false,"ejectedMs":4200,
+			    "ejections":3,"failures":5,"inFlight":1,"share":1,"ewmaMs":1.5},
 			{"address":"[2001:db8::1]:80","weight":2,"draining":true,"down":true,"ejectedMs":0,"ejections":0,"failures":0,"inFlight":0,"share":0.25},
 			{"address":"10.0.0.3:80","weight":1}]}`)
 	})
@@ -37,7 +40,7 @@ func TestView(t *testing.T) {
 }
 
 func TestViewOfNothing(t *testing.T) {
-	c := serve(t, answerWith(200, `{"upstream":"n/s/80","peers":{}}`)) // cjson's empty list
+	c := serve(t, answerWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
 	if got, err := c.View(t.Context(), "n/s/80"); err != nil || len(got.Peers) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -48,7 +51,7 @@ func TestViewOfNothing(t *testing.T) {
 	}
 	c = serve(t, answerWith(200, `{"peers":[{"weight":"x"}]}`))
 	if _, err := c.View(t.Context(), "x"); err == nil {
-		t.Error("no error for a weight that is no number")
+		t.Error("no error for a weight that is not a number")
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// A worker cannot end while it waits for the first request of a connection.
+// This test cancels a request while its connection is still being opened. The client must close the unused connection, because an old
+// nginx worker cannot exit while it waits for the first request on a connection.
 func TestACancelledRequestLeavesNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := New(Config{Socket: "control.sock"})

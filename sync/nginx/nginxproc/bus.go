@@ -8,7 +8,7 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 )
 
-// busTimeout bounds a call to systemd: a reload of nginx's unit has nginx check its configuration.
+// busTimeout limits a D-Bus call to systemd. It is long because reloading nginx's unit includes a test of the configuration.
 const busTimeout = 30 * time.Second
 
 // UnitReloader returns a Config.ReloadUnit that asks systemd over D-Bus. A user other than root needs a polkit rule for the action
@@ -17,7 +17,7 @@ func UnitReloader(unit string) func(context.Context) error {
 	return func(ctx context.Context) error { return ReloadUnit(ctx, unit) }
 }
 
-// ReloadUnit has systemd reload a unit, as `systemctl reload` does, and waits for the end of it.
+// ReloadUnit makes systemd reload a unit, like `systemctl reload`, and waits until the reload has finished.
 func ReloadUnit(ctx context.Context, unit string) error {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
@@ -26,7 +26,7 @@ func ReloadUnit(ctx context.Context, unit string) error {
 		return fmt.Errorf("reload %s: cannot connect to systemd (without systemd, set proxy.mode to managed): %w", unit, err)
 	}
 	defer bus.Close()
-	done := make(chan string, 1) // the library sends once, maybe after we have left
+	done := make(chan string, 1) // buffered, because the result may arrive after this function has returned
 	if _, err := bus.ReloadUnitContext(ctx, unit, "replace", done); err != nil {
 		return fmt.Errorf("reload %s: %w", unit, err)
 	}
@@ -62,7 +62,7 @@ func Stopping(ctx context.Context, unit string) (bool, error) {
 	return false, nil
 }
 
-// MainPID is the main process of a service as systemd knows it; 0 where there is none.
+// MainPID returns the PID of a systemd service's main process, or 0 if it has none.
 func MainPID(ctx context.Context, unit string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
@@ -75,6 +75,6 @@ func MainPID(ctx context.Context, unit string) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("ask systemd about %s: %w", unit, err)
 	}
-	pid, _ := p.Value.Value().(uint32) // as its interface says
+	pid, _ := p.Value.Value().(uint32) // systemd declares the property as uint32
 	return int(pid), nil
 }

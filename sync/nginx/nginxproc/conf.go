@@ -19,13 +19,14 @@ import (
 // Conf is one rendered nginx.conf.
 type Conf struct {
 	Text []byte
-	// Generation is written into Text, and reported by the workers that run it.
+	// Generation identifies this configuration. Text contains it, and nginx's workers report it once they run this configuration.
 	Generation string
-	// Files are those that Text refers to. They are written first, and removed once no configuration on disk refers to them.
+	// Files are the files that Text refers to, such as certificates. They are written before Text, and removed once no configuration on
+	// disk refers to them.
 	Files []File
 }
 
-// ConfError is a configuration that nginx does not accept (nginx -t).
+// ConfError reports that `nginx -t` has rejected a configuration.
 type ConfError struct {
 	// Message is nginx's first error message, without the file name.
 	Message string
@@ -48,6 +49,7 @@ const (
 	confMode    = 0o640
 )
 
+// A new configuration is first written to the candidate path and tested there. Only then does it replace nginx.conf.
 func (p *Proxy) candidate() string { return p.cfg.Candidate }
 func (p *Proxy) lastGood() string  { return p.cfg.Conf + ".last" }
 
@@ -60,8 +62,8 @@ func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	return errors.Join(err, statefile.Remove(p.candidate()), p.pruneFiles())
 }
 
-// writeCandidate writes and syncs c beside the configuration, and has nginx check it. After an error only c.Files are left, which pruneFiles
-// removes.
+// writeCandidate writes c to the candidate path, and tests it with `nginx -t`. After an error, it removes the candidate but leaves
+// c.Files for pruneFiles to remove.
 func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 	if err := p.writeFiles(c.Files); err != nil {
 		return err
@@ -75,6 +77,7 @@ func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 	return nil
 }
 
+// runConfigTest runs `nginx -t` on the configuration file at path.
 func (p *Proxy) test(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
@@ -84,6 +87,7 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 		}
 	}
 	tested := path
+	// Test a copy that avoids the proxy's folder, where nginx's user could have planted symlinks.
 	if p.cfg.ProxyDir != "" {
 		var err error
 		if tested, err = p.isolatedCopy(path); err != nil {
@@ -93,7 +97,7 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	}
 	more := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
-		// nginx -t creates the PID file. Each process uses its own, because it may not write that of another user.
+		// nginx -t creates the PID file. Use a separate file per process, because an existing file may belong to another user.
 		pid := p.testPIDPrefix() + strconv.Itoa(os.Getpid())
 		more = append(more, pidArgument(pid)...)
 		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
@@ -117,14 +121,14 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }
 
-// errorLine matches an error message of nginx. Once nginx has read the error_log directive, the line begins with a time instead of its name.
+// errorLine matches an error message of nginx. The line begins with "nginx:", or with a timestamp once nginx has read error_log.
 var errorLine = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
 
-// parseTest reads what nginx -t wrote about the file at path.
+// parseTestOutput extracts the message and the line number from the output of `nginx -t` for the file at path.
 func parseTest(output, path string) *ConfError {
 	e := &ConfError{Output: strings.TrimSpace(output)}
 	all := errorLine.FindAllStringSubmatch(output, -1)
-	// [emerg] is what keeps nginx from starting. Earlier messages may be about a log that it can do without.
+	// Prefer the first [emerg] message, which is the fatal error. Earlier messages may only concern an optional log file.
 	first := max(0, slices.IndexFunc(all, func(m []string) bool { return m[1] == "emerg" }))
 	if len(all) == 0 {
 		e.Message, _, _ = strings.Cut(e.Output, "\n")
@@ -150,7 +154,7 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// install makes the candidate the configuration and keeps the one before as the last good one.
+// installCandidate replaces nginx.conf with the candidate, and keeps the previous nginx.conf as the last good configuration.
 func (p *Proxy) install() error {
 	if err := statefile.Remove(p.lastGood()); err != nil {
 		return err
@@ -164,8 +168,8 @@ func (p *Proxy) install() error {
 	return statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
 }
 
-// restore brings the last good configuration back. ok is false when there is none: then the new one
-// is removed, so that nothing starts with it.
+// restoreLastGood puts the last good configuration back in place. If there is none, it returns false and removes the new nginx.conf,
+// so that nginx cannot start with it.
 func (p *Proxy) restore() (ok bool, err error) {
 	err = os.Rename(p.lastGood(), p.cfg.Conf)
 	if errors.Is(err, os.ErrNotExist) {

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// busyFactor times Config.ReloadTimeout is the longest wait. By default that is 50 s, which is less than systemd's
-	// TimeoutStartSec for the proxy and its WatchdogSec for the daemon.
+	// busyFactor caps the wait for a busy nginx at busyFactor * Config.ReloadTimeout. By default that is 50 s, which is less than
+	// systemd's TimeoutStartSec for the proxy and its WatchdogSec for the daemon.
 	busyFactor = 5
-	// idleGrace is how long nginx must have been idle before the wait ends. The master also sleeps during a normal reload.
+	// idleGrace is how long nginx must have been idle before the wait times out. Shorter pauses occur in a normal reload too.
 	idleGrace = 3 * time.Second
 )
 
-// pollMaster is poll with the deadline for a master that starts or reloads. That deadline is Config.ReloadTimeout, but it is
-// extended while the master or one of its new processes runs, or waits for a CPU or a disk.
+// pollMaster waits for an nginx master process that is starting or reloading. It calls done every period until done returns true.
+// The timeout is Config.ReloadTimeout, but it is extended while nginx is busy: while the master or a new child is running, or is
+// waiting for a CPU or a disk.
 //
-// On an overloaded host, starting 64 workers can take half a minute. Rolling back would not help there: it is another reload.
+// On an overloaded host, starting 64 workers can take half a minute. Giving up would not help, because a rollback is another reload.
 func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Duration, done func() bool) error {
 	timeout := p.cfg.ReloadTimeout
 	ctx, cancel := context.WithTimeout(ctx, busyFactor*timeout)
@@ -32,7 +33,7 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 			return true
 		}
 		if time.Until(deadline) < idleGrace && isStartingWorkers(master, oldChildren) {
-			deadline = time.Now().Add(idleGrace + time.Second) // so /proc is read only once a second while nginx is busy
+			deadline = time.Now().Add(idleGrace + time.Second) // the extra second limits reads of /proc to one per second
 		}
 		expired = time.Now().After(deadline)
 		return expired
@@ -43,7 +44,8 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 	return err
 }
 
-// isStartingWorkers ignores the old workers, which are busy with requests even if the master hangs.
+// isStartingWorkers reports whether the master or a new child is busy. It ignores the old workers, which are busy with requests even
+// if the master hangs.
 func isStartingWorkers(master process, oldChildren []int) bool {
 	return isBusy(master.pid) || slices.ContainsFunc(hostprocess.ByPID(master.pid).Children(), func(pid int) bool {
 		return !slices.Contains(oldChildren, pid) && isBusy(pid)

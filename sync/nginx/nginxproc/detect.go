@@ -14,54 +14,54 @@ import (
 	"time"
 )
 
-// Search says what to look for and where. The zero value searches this host.
+// Search holds the options for finding nginx, its Lua module and the Lua libraries. The zero value searches this host's usual paths.
 type Search struct {
 	// Root is prefixed to every path that is searched; "" means "/".
 	Root string
-	// Binary is the nginx to use; "" searches OpenResty's folder, then the distributions'.
+	// Binary is the nginx to use. If it is empty, Detect tries OpenResty's path and then the paths of Linux distributions.
 	Binary string
 	// Current is the binary that runs the present configuration, or "". It is preferred to all others while it is installed.
 	Current string
-	// Modules are the .so files to load, ndk before lua; empty searches them.
+	// Modules are the .so files to load: first the Nginx Development Kit (NDK), then Lua. If it is empty, Detect searches for them.
 	Modules []string
-	// LuaPath and LuaCPath are the values for lua_package_path and lua_package_cpath without our own
-	// files; "" searches the folders of lua-resty-core, lua-resty-lrucache and lua-cjson.
+	// LuaPath and LuaCPath are the values for lua_package_path and lua_package_cpath, without headgate's own files.
+	// If they are empty, Detect searches for lua-resty-core, lua-resty-lrucache and lua-cjson.
 	LuaPath, LuaCPath string
-	// As is the user that a root process runs nginx as; nil keeps this process's user.
+	// RunAs is the user for running nginx if this process is root; nil keeps this process's user.
 	As *syscall.Credential
 }
 
 // Reason says why a binary was chosen.
 type Reason int
 
-// The reasons: it is the first one installed, it is configured, or it is in use (Search.Current).
+// These are the values of Reason.
 const (
-	IsFirst Reason = iota
-	IsSet
-	IsCurrent
+	IsFirst   Reason = iota // the first binary found in the search order
+	IsSet                   // configured in Search.Binary
+	IsCurrent               // already in use (Search.Current)
 )
 
-// Installation is a proxy that can run our configuration.
+// Installation describes an installed nginx that can run headgate's configuration.
 type Installation struct {
 	// Binary is the path of nginx.
 	Binary string
 	// Reason says why it was chosen. Others are the other installed binaries, in order of preference.
 	Reason Reason
 	Others []string
-	// Version is nginx's own, such as "1.22.1"; OpenResty's fourth number is not part of it.
+	// Version is the nginx version, such as "1.22.1". For OpenResty 1.27.1.2, it is "1.27.1".
 	Version string
 	// OpenResty reports that the binary is OpenResty's.
 	OpenResty bool
 	// Features are the optional capabilities of this binary.
 	Features Features
-	// Modules are absolute paths, ndk before lua; empty where both are built in.
+	// Modules are the absolute paths of the NDK and Lua modules, in that order. It is empty if both are built in.
 	Modules []string
 	// LuaPath and LuaCPath are lua_package_path and lua_package_cpath without our own files and
 	// without a trailing ";;".
 	LuaPath, LuaCPath string
 }
 
-// The paths that distributions use, in order of preference. "*" stands for the architecture.
+// binaryPaths and the next three functions list the usual install locations, in order of preference. "*" matches the CPU architecture.
 func binaryPlaces() []string {
 	return []string{
 		"/usr/local/openresty/nginx/sbin/nginx",
@@ -101,8 +101,8 @@ func luaCPlaces() []string {
 	}
 }
 
-// Detect finds a proxy that can run our configuration. The error names everything that is missing
-// and the package or setting that brings it.
+// Detect finds an nginx that can run headgate's configuration. The error lists everything that is missing, each with the package to
+// install or the setting to change.
 func Detect(ctx context.Context, s Search) (Installation, error) {
 	inst := Installation{Modules: s.Modules, LuaPath: s.LuaPath, LuaCPath: s.LuaCPath}
 	s.choose(&inst)
@@ -134,7 +134,7 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 	return inst, nil
 }
 
-// build is what "nginx -V" prints.
+// buildInfo is the parsed output of `nginx -V`.
 type build struct {
 	version     string
 	openResty   bool
@@ -146,7 +146,7 @@ type build struct {
 	hasThreads  bool
 }
 
-// oldest is the first nginx that knows all our directives; keepalive_time is the newest of them.
+// minVersion is the first nginx version that supports all directives that headgate uses. The newest of them is keepalive_time.
 const oldest = "1.19.10"
 
 var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+\.\d+)`)
@@ -192,8 +192,8 @@ func askVersion(ctx context.Context, binary string, as *syscall.Credential) (bui
 	return b, nil
 }
 
-// environment is that of every nginx that we run. It inherits nothing: the variable NGINX would make it take over descriptors, and it needs no
-// kubeconfig.
+// nginxEnv returns the environment for running nginx. Nothing is inherited from this process: the variable NGINX would make nginx take
+// over file descriptors, and nginx has no need for settings such as the kubeconfig.
 func environment() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
 }
@@ -241,7 +241,7 @@ func (s Search) lua(inst *Installation, b build) error {
 	places := luaPlaces()
 	cPlaces := luaCPlaces()
 	if !b.openResty {
-		// OpenResty's lualib is made for its own version of the module; another nginx takes it last.
+		// OpenResty's lualib is written for OpenResty's version of the Lua module, so search it last for any other nginx.
 		rotate := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
 		places, cPlaces = rotate(places), rotate(cPlaces)
 	} else if filepath.IsAbs(b.prefix) {
@@ -279,8 +279,8 @@ func (s Search) lua(inst *Installation, b build) error {
 	return errors.Join(errs...)
 }
 
-// treeOf returns the folder below which the modules and libraries of a binary are. Debian's packages may have been unpacked into a
-// folder, as in /opt/trixie/usr/sbin/nginx. The host's own modules would not fit that nginx.
+// installRootOf returns the root folder for searching a binary's modules and libraries. For example, if Debian's packages were
+// unpacked to /opt/trixie, then /opt/trixie/usr/sbin/nginx needs the modules below /opt/trixie. The host's modules would not load.
 func (s Search) treeOf(binary string) string {
 	tree, found := strings.CutSuffix(binary, "/usr/sbin/nginx")
 	if found && tree != "" && (Search{Root: tree}).folderWith(modulePlaces(), "ngx_http_lua_module.so") != "" {
@@ -289,7 +289,7 @@ func (s Search) treeOf(binary string) string {
 	return s.Root
 }
 
-// choose fills in the binary, and why it is that one.
+// chooseBinary sets inst.Binary, inst.Reason and inst.Others.
 func (s Search) choose(inst *Installation) {
 	installed := s.installed()
 	switch {
@@ -311,7 +311,7 @@ func (s Search) choose(inst *Installation) {
 	}
 }
 
-// installed lists the binaries in the known places. One with several paths is listed by the first.
+// installedBinaries lists the nginx binaries in the usual paths. If several paths lead to one file, only the first path is listed.
 func (s Search) installed() []string {
 	var found []string
 	for _, place := range binaryPlaces() {
@@ -335,7 +335,7 @@ func SameProgram(a, b string) bool {
 	return errors.Join(err1, err2) == nil && os.SameFile(first, second)
 }
 
-// folderWith gives the first of places that holds the file, or "".
+// findFolderWith returns the first of searchDirs that contains the file, or "".
 func (s Search) folderWith(places []string, file string) string {
 	for _, place := range places {
 		matches, err := filepath.Glob(filepath.Join(s.root(), place, file))

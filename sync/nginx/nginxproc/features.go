@@ -9,17 +9,17 @@ import (
 // Features are the capabilities that only some builds of nginx have. Only this package looks at versions; all others ask for a feature.
 // docs/start/install.md has the same as a table.
 type Features struct {
-	// HTTP2Directive means that "http2 on" replaces the parameter of listen. Such an nginx serves HTTP/1.1 and HTTP/2 on one port without TLS;
-	// older ones serve only one of them.
+	// HTTP2Directive is true if nginx has the directive "http2 on", which replaces "listen ... http2". Such an nginx can serve HTTP/1.1
+	// and HTTP/2 on the same cleartext port. Older versions serve only one of the two protocols there.
 	HTTP2Directive bool
-	// HTTP3 means QUIC listeners on which every phase of the Lua module runs.
+	// HTTP3 is true if nginx supports QUIC listeners, and the Lua module fully works on them.
 	HTTP3 bool
 	// NoThreads means a build without thread pools, which is the default when building from source.
 	NoThreads bool
-	// Brotli is the file of that module, or "".
+	// Brotli is the path of the Brotli module, or "" if it is not installed.
 	Brotli string
-	// ModSecurity is the file of that module. CoreRules are patterns for the files of the OWASP Core Rule Set, in their order and
-	// separated by ":". Each is "" if it is not installed.
+	// ModSecurity is the path of the ModSecurity module. CoreRules has glob patterns for the files of the OWASP Core Rule Set, in load
+	// order and separated by ":". Each is "" if it is not installed.
 	ModSecurity, CoreRules string
 }
 
@@ -29,8 +29,8 @@ const NeededForHTTP3 = "OpenResty 1.27.1 or newer, or nginx 1.25.3 or newer that
 // NeededForBrotli completes "Brotli needs …".
 const NeededForBrotli = "the package libnginx-mod-http-brotli-filter, and then a restart of headgate"
 
-// features reads them off what "nginx -V" prints. The Lua module runs in requests of HTTP/3 from 0.10.26 on, which is the first
-// that builds with nginx 1.25.3.
+// features derives the features from the output of `nginx -V`. HTTP/3 needs version 0.10.26 of the Lua module.
+// nginx 1.25.3 implies that version, because older Lua modules do not compile with it.
 func (b build) features() Features {
 	return Features{
 		HTTP2Directive: atLeast(b.version, "1.25.1"),
@@ -43,7 +43,7 @@ func (b build) features() Features {
 // first byte of the body arrives.
 func (i Installation) DelaysHTTP2Headers() bool { return !atLeast(i.Version, "1.23.0") }
 
-// atLeast compares versions of nginx such as "1.25.1". What is not a number counts as 0.
+// versionAtLeast compares dotted versions such as "1.25.1". A non-numeric part counts as 0.
 func atLeast(version, oldest string) bool {
 	return slices.Compare(numbers(version), numbers(oldest)) >= 0
 }

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// File is a file that a configuration refers to, such as a certificate with its key. It lies in Config.FilesDir, and its name changes with its
-// content.
+// File is a file that nginx.conf refers to, such as a certificate with its key. Path must be in Config.FilesDir, and changes whenever
+// the content changes.
 type File struct {
 	Path    string
 	Content []byte
@@ -23,11 +23,11 @@ type File struct {
 
 const (
 	filesDirMode = 0o750
-	// testPIDSuffix joins Config.PIDFile and the ID of the process that runs nginx -t.
+	// testPIDSuffix is part of the name of a temporary PID file for nginx -t. Process 1234 uses "nginx.pid.test-1234".
 	testPIDSuffix = ".test-"
 )
 
-// writeFiles writes the files that are missing or differ. It must precede the configuration that refers to them.
+// writeFiles writes the files that are missing or outdated. Call it before writing the configuration that refers to them.
 func (p *Proxy) writeFiles(files []File) error {
 	if len(files) == 0 {
 		return nil
@@ -50,7 +50,8 @@ func (p *Proxy) writeFiles(files []File) error {
 	return statefile.SyncFolder(p.cfg.FilesDir)
 }
 
-// removeLeftovers removes, once, what a killed process may have left: the candidate, unused key files, and the PID files of nginx -t.
+// removeLeftovers cleans up after a killed headgate process. It removes the candidate (a configuration that was still being tested),
+// unused key files, and the PID files of nginx -t. Only the first call does anything.
 func (p *Proxy) removeLeftovers() {
 	if p.leftoversRemoved {
 		return
@@ -80,8 +81,8 @@ func (p *Proxy) removeTestPIDs() error {
 	return errors.Join(errs...)
 }
 
-// pruneFiles removes unused files, because they hold keys. A file is in use if the current configuration, the last good one, or a candidate of
-// another process refers to it.
+// pruneFiles removes unused files from FilesDir, because they may contain private keys. A file is in use if its path appears in
+// nginx.conf or in a sibling "nginx.conf.*": the last good configuration, or a candidate that another process is testing.
 func (p *Proxy) pruneFiles() error {
 	if p.cfg.FilesDir == "" {
 		return nil

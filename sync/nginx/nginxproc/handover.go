@@ -12,17 +12,20 @@ import (
 	hostprocess "headgate/internal/process"
 )
 
-// HandOver follows an upgrade of nginx's binary (USR2, https://nginx.org/en/docs/control.html#upgrade), and reports whether the new master has
-// just taken over. Both masters share the listeners and the control socket, but each has its own dict. So the old workers are retired as soon
-// as the new master has a worker.
+// HandOver detects a binary upgrade of nginx (USR2, https://nginx.org/en/docs/control.html#upgrade) and switches to the new master
+// process. It reports whether it has just switched.
 //
-// In external mode the old master stays without workers (WINCH), so that whoever upgrades can end it or go back to it. A managed one runs in
-// the foreground, where nginx ignores WINCH, and gets QUIT.
+// During an upgrade, both masters share the listeners and the control socket, but each has its own shared memory. A push of new routes
+// would reach only one of them. So HandOver stops the old workers as soon as the new master has a worker.
 //
-// Each push waits for this call. Without an upgrade it only reads the titles of the master's parent and children.
+// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback.
+// In managed mode, nginx is the daemon's child and runs in the foreground. It then ignores WINCH, so it gets QUIT.
+//
+// HandOver runs before each push, so it is cheap: without an upgrade, it only reads the process titles of the master's parent and
+// children.
 func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	if !p.mu.TryLock() {
-		return false, nil // a start or a reload is under way; the next call will do
+		return false, nil // a start or a reload is in progress; check again at the next call
 	}
 	defer p.mu.Unlock()
 	p.reap()
@@ -35,7 +38,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	}
 	err := p.retire(ctx, before)
 	if errors.Is(err, os.ErrPermission) {
-		return false, nil // another user's nginx: Upgrade retires the old master
+		return false, nil // nginx runs as another user, so Upgrade has to stop the old workers
 	}
 	if err != nil {
 		return false, fmt.Errorf("hand over from master %d to %d: %w", before.pid, after.pid, err)
@@ -54,7 +57,8 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// succession finds two masters that both take requests: ours and its successor, or its predecessor and ours.
+// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
+// either of them. The other master must have a worker that accepts requests.
 func (p *Proxy) succession() (before, after process, ok bool) {
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
 		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {
@@ -68,7 +72,7 @@ func (p *Proxy) succession() (before, after process, ok bool) {
 	return parent, p.master, true
 }
 
-// retire ends the workers of before, and returns when none of them takes requests.
+// retireWorkers shuts down the workers of oldMaster gracefully, and returns once they no longer accept requests.
 func (p *Proxy) retire(ctx context.Context, before process) error {
 	if !accepts(before) {
 		return nil
@@ -88,8 +92,8 @@ func (p *Proxy) retire(ctx context.Context, before process) error {
 	return err
 }
 
-// retirements are the signals that end the workers of a master, in the order to try them. WINCH allows a rollback, but a master in the
-// foreground, such as a managed one, ignores it.
+// retireSignals lists the signals that stop a master's workers, in the order in which to try them. WINCH allows a rollback, but a
+// master in the foreground ignores it.
 func retirements(mode Mode) []unix.Signal {
 	if mode == Managed {
 		return []unix.Signal{unix.SIGQUIT}
@@ -97,7 +101,7 @@ func retirements(mode Mode) []unix.Signal {
 	return []unix.Signal{unix.SIGWINCH, unix.SIGQUIT}
 }
 
-// accepts reports whether a master has a worker that takes requests. Workers show that in their process title.
+// hasActiveWorker reports whether a master has a worker that accepts requests. A worker that is shutting down has a different title.
 func accepts(master process) bool {
 	for _, c := range children(master.pid) {
 		if c.title == workerTitle {
@@ -107,7 +111,7 @@ func accepts(master process) bool {
 	return false
 }
 
-// children lists the processes that pid has started and that live.
+// children lists the live child processes of pid.
 func children(pid int) []process {
 	var list []process
 	for _, child := range hostprocess.ByPID(pid).Children() {
@@ -118,7 +122,7 @@ func children(pid int) []process {
 	return list
 }
 
-// reap collects former masters that were children of ours and have ended since.
+// reapOldMasters reaps the former masters that this process started and that have exited, so that they do not remain as zombies.
 func (p *Proxy) reap() {
 	left := p.oldMasters[:0]
 	for _, f := range p.oldMasters {
@@ -127,7 +131,7 @@ func (p *Proxy) reap() {
 			left = append(left, f)
 			continue
 		}
-		_ = f.Release() // it was waited for
+		_ = f.Release() // Wait4 has already reaped the process
 	}
 	p.oldMasters = left
 }

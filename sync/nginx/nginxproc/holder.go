@@ -20,16 +20,16 @@ import (
 	hostprocess "headgate/internal/process"
 )
 
-// Holder is the process that listens on an address, as far as we can see: the descriptors of other users' processes are hidden, but the
-// control group of a socket is not. The zero value is an unknown holder.
+// Holder describes the process that listens on a port, for "address already in use" messages. Unknown fields are zero.
+// The file descriptors of other users' processes are hidden, so sometimes only the socket's user and systemd unit are known.
 type Holder struct {
-	PID  int    // 0: not known
-	Name string // of the program; "": not known
-	Unit string // of systemd, such as "apache2.service"; "": none, or not known
-	User string // the owner of the socket: a name, or else a number
+	PID  int
+	Name string // the program's name
+	Unit string // the systemd unit, such as "apache2.service"
+	User string // the name or the UID of the socket's owner
 }
 
-// String names the holder as well as it is known.
+// String describes the holder, for example as "apache2 (PID 812, unit apache2.service)".
 func (h Holder) String() string {
 	var in []string
 	if h.PID != 0 {
@@ -62,10 +62,10 @@ func (h Holder) Remedy() string {
 	return "ss -ltnp, as root, shows its process: stop that"
 }
 
-// Taken is an address that nginx cannot listen on because another process does.
+// TakenAddress is an address on which nginx cannot listen, because another process uses it.
 type Taken struct {
 	Address string // as nginx writes it: "0.0.0.0:80"
-	UDP     bool   // only HTTP/3 needs it
+	UDP     bool   // nginx uses UDP only for HTTP/3
 	By      Holder
 }
 
@@ -77,7 +77,7 @@ func (t Taken) String() string {
 	return t.Address + " is taken by " + t.By.String() + ": free it (" + t.By.Remedy() + ")"
 }
 
-// HolderOf finds the process whose socket keeps others from listening on a. ok is false if there is none, or the kernel does not say.
+// HolderOf finds the process that occupies a TCP address. ok is false if the address is free, or if the sockets cannot be listed.
 func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 	all, err := listening()
 	if err != nil {
@@ -91,7 +91,7 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 	return Holder{}, false
 }
 
-// occupied returns those of the addresses that other programs listen on.
+// findTaken returns the given addresses that other programs occupy.
 func (p *Proxy) occupied(addresses []endpoint) []Taken {
 	if len(addresses) == 0 {
 		return nil
@@ -116,7 +116,7 @@ func (p *Proxy) occupied(addresses []endpoint) []Taken {
 	return found
 }
 
-// isOurs reports whether the holder is our nginx. An unknown one counts as ours, so that no other program is blamed wrongly.
+// isOwnNginx reports whether the holder is headgate's nginx. It returns true for an unknown holder, to avoid blaming another program.
 func (p *Proxy) isOurs(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
@@ -129,12 +129,13 @@ func (p *Proxy) isOurs(h Holder) bool {
 	if !ok || strings.Contains(one.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
+	// A worker is recognised by its master or, if the master has died, by its control socket.
 	parent, ok := inspect(one.parent)
 	return ok && parent.runs(p.cfg.Conf) ||
 		strings.HasPrefix(one.title, workerTitle) && hostprocess.ByPID(one.pid).HasAnySocket(p.controlInodes()...)
 }
 
-// controlInodes are the inodes of our control socket. Orphaned workers hold it, too.
+// controlInodes returns the inodes of the proxy's control socket.
 func (p *Proxy) controlInodes() []uint64 {
 	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
 	if err != nil {
@@ -146,13 +147,13 @@ func (p *Proxy) controlInodes() []uint64 {
 // listenDirective finds the addresses of a configuration (https://nginx.org/en/docs/http/ngx_http_core_module.html#listen).
 var listenDirective = regexp.MustCompile(`(?m)^\s*listen\s+([^\s;]+)([^;\n]*)`)
 
-// endpoint is an address to listen on, of TCP or UDP.
+// listenAddress is a TCP or UDP address from a listen directive.
 type endpoint struct {
 	netip.AddrPort
 	udp bool
 }
 
-// addresses are those that a configuration listens on, each once, without unix sockets.
+// parseListenAddresses returns the distinct IP addresses and ports on which an nginx.conf listens. It skips Unix sockets.
 func addresses(conf []byte) []endpoint {
 	var all []endpoint
 	for _, m := range listenDirective.FindAllSubmatch(conf, -1) {
@@ -165,7 +166,7 @@ func addresses(conf []byte) []endpoint {
 	return all
 }
 
-// newIn returns the addresses of conf that before does not listen on.
+// addedAddresses returns the listen addresses that are in conf but not in previousConf.
 func newIn(conf, before []byte) []endpoint {
 	known := addresses(before)
 	return slices.DeleteFunc(addresses(conf), func(a endpoint) bool { return slices.Contains(known, a) })
@@ -181,7 +182,7 @@ type listener struct {
 	cgroup  uint64 // 0: not reported (Linux before 5.9)
 }
 
-// excludes reports whether nobody else can listen on a while the socket does (ip(7), ipv6(7); SO_REUSEPORT is not in use).
+// conflictsWith reports whether the socket prevents nginx from binding the address (ip(7), ipv6(7)). It ignores SO_REUSEPORT.
 func (l listener) excludes(a endpoint) bool {
 	have := l.address.Addr()
 	want := a.Addr()
@@ -191,15 +192,16 @@ func (l listener) excludes(a endpoint) bool {
 	case have.Is4() == want.Is4():
 		return have == want || have.IsUnspecified() || want.IsUnspecified()
 	case have.Is6():
-		return have.IsUnspecified() && !l.only6 // it takes IPv4 as well; nginx sets IPV6_V6ONLY on its own
+		return have.IsUnspecified() && !l.only6 // a dual-stack [::] also occupies the IPv4 port
 	}
+	// An IPv4 socket never conflicts with nginx's IPv6 sockets, because nginx sets IPV6_V6ONLY.
 	return false
 }
 
-// What inet_diag says, from include/uapi/linux/inet_diag.h: a request of 56 bytes, an answer of 72 with attributes behind.
+// These constants belong to the kernel's netlink interface for listing sockets (include/uapi/linux/inet_diag.h).
 const (
-	diagRequestSize = 56
-	diagAnswerSize  = 72
+	diagRequestSize = 56 // sizeof(struct inet_diag_req_v2)
+	diagAnswerSize  = 72 // sizeof(struct inet_diag_msg), which is followed by attributes
 	diagOnly6       = 11 // INET_DIAG_SKV6ONLY
 	diagCgroup      = 21 // INET_DIAG_CGROUP_ID
 	stateListen     = 10 // TCP_LISTEN
@@ -256,7 +258,7 @@ func socketsOf(requests ...diagRequest) ([]listener, error) {
 	return all, nil
 }
 
-// parseListener reads inet_diag_msg with its attributes.
+// parseListener decodes a struct inet_diag_msg and its attributes. The byte offsets are: family 0, port 4, IP 8, UID 64, inode 68.
 func parseListener(b []byte) (listener, bool) {
 	if len(b) < diagAnswerSize {
 		return listener{}, false
@@ -284,7 +286,7 @@ func parseListener(b []byte) (listener, bool) {
 	return l, ok
 }
 
-// holder finds the process: by its descriptors where we may see them, else by the control group that the socket was made in.
+// holder finds the socket's process by searching the visible file descriptors. If that fails, it uses the socket's cgroup.
 func (l listener) holder() Holder {
 	h := Holder{User: strconv.FormatUint(uint64(l.user), 10)}
 	if u, err := user.LookupId(h.User); err == nil {
@@ -325,7 +327,7 @@ func unitOf(pid int) string {
 	return ""
 }
 
-// unitIn is the outermost unit that a control group belongs to: a service, or the session of a user.
+// unitOfCgroup returns the outermost systemd unit in a cgroup path: a service, or a scope such as a login session.
 func unitIn(path string) string {
 	for part := range strings.SplitSeq(path, "/") {
 		if strings.HasSuffix(part, ".service") || strings.HasSuffix(part, ".scope") {
@@ -335,10 +337,10 @@ func unitIn(path string) string {
 	return ""
 }
 
-// cgroupRoots are where the unified hierarchy may be mounted.
+// cgroupRoots lists the usual mount points of cgroup v2.
 func cgroupRoots() []string { return []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} }
 
-// cgroupFolder finds a control group by its ID, which is the inode of its folder; "" where it is not seen.
+// cgroupFolder finds a cgroup by its ID, which is the inode number of its folder. It returns "" if the cgroup is not visible.
 func cgroupFolder(id uint64) string {
 	if id == 0 {
 		return ""
@@ -351,7 +353,7 @@ func cgroupFolder(id uint64) string {
 		}
 		_ = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || !entry.IsDir() {
-				return nil //nolint:nilerr // what vanishes meanwhile is not what we look for
+				return nil //nolint:nilerr // skip cgroups that disappear during the walk
 			}
 			var stat unix.Stat_t
 			if unix.Lstat(path, &stat) == nil && stat.Ino == id {
@@ -364,7 +366,7 @@ func cgroupFolder(id uint64) string {
 	return found
 }
 
-// members are the processes of a control group, in order.
+// cgroupPIDs returns the sorted PIDs of a cgroup's processes.
 func members(dir string) []int {
 	text, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 	if err != nil {

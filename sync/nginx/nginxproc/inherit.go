@@ -16,26 +16,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listeners are the listening sockets of workers whose master is gone. A new master inherits them, so that no connection is refused between
-// the old workers and the new ones; without this the gap measured 20–60 ms. As in a binary upgrade, the variable NGINX lists the descriptors
+// inheritedSockets holds copies of the listening sockets of orphans: nginx workers whose master process has died.
+// A new master inherits the sockets, so that no connection is refused while the workers are replaced. Without this, connections were
+// refused for 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
 // (https://nginx.org/en/docs/control.html#upgrade).
 type listeners struct {
 	files  []*os.File
-	from   []process // the workers that they were copied from
-	master process   // the master of those workers if it still runs, as in replaceManaged
+	from   []process // the workers from which the sockets were copied
+	master process   // set only if the workers' master is still alive and is being replaced
 }
 
 // firstExtra is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
 const firstExtra = 3
 
-// inherit copies the listening sockets of orphaned workers. That needs Linux 5.6 and the right to trace them. Otherwise it returns none, and
-// the new master binds the addresses itself.
+// copyOrphanSockets copies the listening sockets of orphaned workers. That needs Linux 5.6 and ptrace permission for the workers.
+// If it fails, the result is empty, and the new master binds the addresses itself.
 func (p *Proxy) inherit() listeners {
 	lost, err := p.findOrphans()
 	if err != nil {
 		return listeners{}
 	}
-	// The youngest first: should two listen on one unix path, the younger bound it last.
+	// Start with the newest worker. If two workers have different sockets for one Unix path, the path leads to the newer socket.
 	slices.SortFunc(lost, func(a, b process) int { return cmp.Compare(b.started, a.started) })
 	all := listeners{from: lost}
 	seen := make(map[string]bool)
@@ -49,13 +50,13 @@ func (p *Proxy) inherit() listeners {
 	return all
 }
 
-// takeFrom copies o's listening sockets: one TCP socket for each address, and all UDP sockets. Each UDP socket belongs to one worker, and the
-// kernel keeps delivering packets to it while a departing worker has it open.
+// copyFrom copies a worker's listening sockets, except for the addresses in seen. One TCP socket per address is enough.
+// But all UDP sockets are needed: each worker has its own, and the kernel keeps delivering packets to it while the old worker has it open.
 func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 	dir := filepath.Join("/proc", strconv.Itoa(o.pid), "fd")
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // it has ended meanwhile
+		return nil // the worker has exited
 	}
 	if err != nil {
 		return fmt.Errorf("list the descriptors of process %d: %w", o.pid, err)
@@ -67,7 +68,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 	if err != nil {
 		return fmt.Errorf("open process %d: %w", o.pid, err)
 	}
-	defer func() { _ = unix.Close(pidfd) }() // nothing was written
+	defer func() { _ = unix.Close(pidfd) }()
 	for _, e := range entries {
 		link, err := os.Readlink(filepath.Join(dir, e.Name()))
 		fd, numErr := strconv.Atoi(e.Name())
@@ -86,7 +87,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 			address = "udp " + link
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
-		// nginx would not recreate the file of an inherited socket.
+		// Also skip a Unix socket whose file was deleted, because nginx does not recreate the file of an inherited socket.
 		if address == "" || seen[address] || (isUnix && removed(socket)) {
 			_ = unix.Close(copied)
 			continue
@@ -98,7 +99,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 	return nil
 }
 
-// listensOn is the address of a listening socket; "" for any other.
+// listeningAddressOf returns the address of a listening socket, or "" if fd is not listening.
 func listensOn(fd int) string {
 	accepting, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN)
 	if err != nil || accepting == 0 {
@@ -141,7 +142,7 @@ func isUDPListener(fd int) bool {
 
 func (l *listeners) none() bool { return len(l.files) == 0 }
 
-// environment is what passes them to nginx.
+// environment returns the variable that passes the sockets to nginx, such as "NGINX=3;4;".
 func (l *listeners) environment() []string {
 	if l.none() {
 		return nil
@@ -161,8 +162,9 @@ func (l *listeners) close() {
 	}
 }
 
-// replaceOrphans ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
-// workers if it dies now.
+// replaceOrphans waits until the new master has a worker that accepts connections, and then stops the orphans. If the new master fails
+// to start a worker, the orphans keep serving. Only the previously known orphans are stopped, so the new workers also keep serving if
+// the new master dies at this moment.
 func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, inherited listeners) error {
 	var failed error
 	err := p.pollMaster(ctx, m, 5*time.Millisecond, func() bool {
@@ -181,7 +183,7 @@ func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, i
 	}
 	orphans := inherited.from
 	if old := inherited.master; old.pid != 0 {
-		orphans = append(orphans, children(old.pid)...) // it may have replaced a worker meanwhile
+		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
 		if err := old.kill(ctx, lastRestart); err != nil {
 			return err
 		}

@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 )
 
-// checkFolderName is no longer than "proxy", the folder that it stands in for, because the path of a socket has at most 107 bytes.
+// checkFolderName names a private folder that `nginx -t` uses instead of the proxy's socket folder, "proxy" (see isolatedCopy).
+// The name must not be longer than "proxy", because a Unix socket path may have at most 107 bytes.
 const checkFolderName = "check"
 
 // checkFolder replaces Config.ProxyDir while nginx -t runs. Only this process's user can enter it.
@@ -16,7 +17,7 @@ func (p *Proxy) checkFolder() string {
 	return filepath.Join(filepath.Dir(p.cfg.ProxyDir), checkFolderName)
 }
 
-// testPIDPrefix is followed by the ID of the process that runs nginx -t.
+// testPIDPrefix returns the path prefix of the temporary PID files for `nginx -t`. The caller appends its own PID.
 func (p *Proxy) testPIDPrefix() string {
 	if p.cfg.ProxyDir == "" {
 		return p.cfg.PIDFile + testPIDSuffix
@@ -24,10 +25,10 @@ func (p *Proxy) testPIDPrefix() string {
 	return filepath.Join(p.checkFolder(), filepath.Base(p.cfg.PIDFile)+testPIDSuffix)
 }
 
-// isolatedCopy writes a copy of a configuration that names checkFolder instead of Config.ProxyDir. The caller removes the copy.
+// isolatedCopy writes a copy of a configuration for `nginx -t`, with checkFolder in place of Config.ProxyDir. The caller removes the copy.
 //
-// nginx -t creates log files and changes the mode of sockets, and follows symbolic links for both. Looking for links first would not be
-// enough, because the proxy's user could create one a moment later.
+// nginx -t creates log files and changes the mode of sockets, and follows symlinks for both. The proxy's user can create symlinks in
+// ProxyDir, and could thus make nginx -t modify this user's files. Checking for symlinks first would leave a race.
 func (p *Proxy) isolatedCopy(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

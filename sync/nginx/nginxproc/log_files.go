@@ -12,7 +12,7 @@ import (
 // proxy's group. Folders without that bit, and files of other users, are left alone.
 func shareLogs(dir string) error {
 	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwn(info) {
-		return nil // not the package's log folder
+		return nil // the folder was not set up by headgate's installation package
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// optionalModule finds a module among those of the configuration, or in the binary's own folder: one that was built for another
-// nginx would not load.
+// optionalModule returns the path of an nginx module such as ModSecurity, or "" if it is not installed. It looks only at the
+// configured modules and in the binary's own module folder, because a module that was built for another nginx would not load.
 func (s Search) optionalModule(b build, name string) string {
 	if at := slices.IndexFunc(s.Modules, func(file string) bool { return filepath.Base(file) == name }); at >= 0 {
 		return s.Modules[at]
@@ -18,7 +18,8 @@ func (s Search) optionalModule(b build, name string) string {
 	return ""
 }
 
-// coreRules finds the files of Debian's modsecurity-crs. Its own list, owasp-crs.load, is in a syntax that only Apache reads.
+// coreRules returns glob patterns for the files of the OWASP Core Rule Set (Debian's package modsecurity-crs), joined by ":".
+// It returns "" if a required file is missing. The package lists its files in owasp-crs.load, but only Apache can read that syntax.
 func (s Search) coreRules() string {
 	var found []string
 	for _, file := range []struct {
