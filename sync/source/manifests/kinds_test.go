@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// kindNames returns the list of supported kinds, as it appears in the warning about ignored objects.
 func kindNames() string {
 	var names []string
 	for _, k := range snapshot.Kinds() {
@@ -18,6 +19,8 @@ func kindNames() string {
 	return strings.Join(names, ", ")
 }
 
+// None of these manifests may yield an object. Each maps to the expected error, or to "" if it must be skipped silently, as a deleted
+// or pending Calico address block is.
 func TestNodesAndBlocksThatAreLeftOut(t *testing.T) {
 	for text, want := range map[string]string{
 		`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`:                                                     `spec.podCIDRs[0]: "10.244.1.0" is not a network`,
@@ -40,6 +43,7 @@ func TestNodesAndBlocksThatAreLeftOut(t *testing.T) {
 	}
 }
 
+// Each key continues the text "apiVersion: gateway.networking.k8s.io/". It maps to the expected error, or to "" if the object is valid.
 func TestGatewayAPI(t *testing.T) {
 	for text, want := range map[string]string{
 		`v1beta1, kind: HTTPRoute, spec: {parentRefs: [{name: web}]}`: "",

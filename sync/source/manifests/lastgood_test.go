@@ -8,6 +8,8 @@ import (
 	"time"
 )
 
+// Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them.
+// In the expected lines, "@f.yaml:18" is the place where the served version was defined.
 func TestWhatWasGoodStays(t *testing.T) {
 	d := newDesk(t, Config{})
 	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
@@ -20,10 +22,11 @@ func TestWhatWasGoodStays(t *testing.T) {
 	expect(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: there is no such field: correct its spelling (capitals count) or remove it; its last good version is still served")
 	if s.Ingresses[0] != a || s.Ingresses[1] != d.scan().Ingresses[1] {
-		t.Error("what did not change must keep its pointer")
+		t.Error("unchanged objects must keep their pointers")
 	}
+	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
 	if b := s.Ingresses[1]; b.Draft == nil || b.OnlyDraft() || !b.Draft.Metadata().Created.Equal(before.Ingresses[1].Created) || before.Ingresses[1].Draft != nil {
-		t.Errorf("what went bad must become a copy with a draft of its age: %+v", b.Meta)
+		t.Errorf("want a copy of the last good version, with a draft of the same creation time: %+v", b.Meta)
 	}
 
 	d.write("f.yaml", "a: [")
@@ -44,7 +47,8 @@ func TestWhatWasGoodStays(t *testing.T) {
 	expect(t, d.scan())
 }
 
-// A mistake that is still there when headgate starts again takes nothing more away, and brings nothing back that is gone.
+// Each step starts a new Source on the same state folder, checks that it serves exactly what the previous one did, and then edits the
+// file. So a restart must neither lose last good versions nor bring deleted objects back.
 func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")
@@ -76,6 +80,7 @@ func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 	}
 }
 
+// One edit deletes an Ingress and breaks the kind or apiVersion of another. Only the broken one may keep its last good version.
 func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 	for right, wrong := range map[string]string{"k8s.io/v1": "k8s.io/v2", "kind: Ingress": "kind: ingress", "kind: ": "knd: "} {
 		d := newDesk(t, Config{})

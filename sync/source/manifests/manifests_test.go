@@ -18,6 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
+// ingress returns a manifest of 16 lines. After it and a "---" line, the next document starts at line 18.
 func ingress(name, host string) string {
 	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -45,7 +46,7 @@ spec:
   ports: [{port: 80}]
 `
 
-// desk is a folder and a source that is scanned by hand.
+// testEnv is a temporary folder of manifests with a Source that is not running. The test triggers each scan and sets the clock.
 type desk struct {
 	t      *testing.T
 	folder string
@@ -83,6 +84,7 @@ func (d *desk) scan() *snapshot.Snapshot {
 	return s
 }
 
+// changed consumes the source's pending change signal, and reports whether there was one.
 func (d *desk) changed() bool {
 	select {
 	case <-d.source.Changed():
@@ -92,11 +94,11 @@ func (d *desk) changed() bool {
 	}
 }
 
-// show writes a snapshot down: good objects with their origins, then faults.
+// describeSnapshot returns a line for each valid object, such as "Ingress default/a a.test @f.yaml:1", followed by a line for each fault.
 func show(s *snapshot.Snapshot) []string {
 	var lines []string
 	for _, o := range s.Ingresses {
-		if o.OnlyDraft() {
+		if o.OnlyDraft() { // an invalid object that has no last good version
 			continue
 		}
 		host := "-"

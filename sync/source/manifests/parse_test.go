@@ -11,6 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Each case has a name, the content of a file named "f", and the expected snapshot. "Service default/web @f:3" is an object that
+// starts at line 3, and "fault f:2: ..." is an error in line 2.
 func TestParse(t *testing.T) {
 	for _, c := range []struct {
 		name, in string
@@ -74,7 +76,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// assembled makes a snapshot of one file called f.
+// snapshotOf returns the snapshot of a folder whose only file is named "f" and has this content.
 func assembled(t *testing.T, content string) *snapshot.Snapshot {
 	t.Helper()
 	d := newDesk(t, Config{})
@@ -130,6 +132,7 @@ func TestFieldsAreNamedWithTheirLine(t *testing.T) {
 	}
 }
 
+// Manifests get the API server's defaults, and stringData overrides data. The base64 values below are "old" and "kept".
 func TestDefaults(t *testing.T) {
 	s := assembled(t, service+`---
 apiVersion: v1
@@ -154,10 +157,10 @@ type: kubernetes.io/tls
 		t.Errorf("type %s", tls.Type)
 	}
 	if want := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC); !merged.Created.Equal(want) {
-		t.Errorf("a creationTimestamp in the manifest counts, got %v", merged.Created)
+		t.Errorf("want the creationTimestamp from the manifest, got %v", merged.Created)
 	}
 	if !tls.Created.Equal(noon) {
-		t.Errorf("without one, the first time it was seen counts, got %v", tls.Created)
+		t.Errorf("without a creationTimestamp, want the first-seen time, got %v", tls.Created)
 	}
 }
 
@@ -196,7 +199,7 @@ spec: {controller: headgate.io/ingress}
 	}
 }
 
-// What is said of a broken file fits what it was meant to be.
+// A syntax error must be reported as a JSON or a YAML error, depending on which format the file was probably meant to have.
 func TestWhatABrokenFileWasMeantToBe(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
 		{"a.json", "{\"a\": 1,\n b: [}", "a.json:2: this is not JSON"},
@@ -215,7 +218,8 @@ func TestWhatABrokenFileWasMeantToBe(t *testing.T) {
 	}
 }
 
-// FuzzParse feeds any file content; nothing may panic, and each good object must have a name and an origin.
+// FuzzParse checks that no content causes a panic, that each valid object has a name and an origin, and that parsing the same content
+// again keeps the objects' pointers.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(service))
 	f.Add([]byte(ingress("a", "a.test") + "---\n" + service))

@@ -25,6 +25,8 @@ spec:
             pathType: Prefix
 `
 
+// A document with a syntax error is salvaged, that is, repaired heuristically, so that the access control in it can fail closed.
+// Each case replaces old with typo, and puts the result between two valid documents. The repair must restore the original JSON.
 func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 	clean, err := documents("f", []byte(guarded))
 	if err != nil {
@@ -78,6 +80,7 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 	}
 }
 
+// Each case has invalid text and the JSON of the repaired documents, or "" if the repair must give up.
 func TestWhatIsSalvaged(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"unknown anchor", "a: *b\nc: d\n", `{"a":"*b","c":"d"}`},

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// running starts Run and gives a function that waits for a snapshot with these lines.
+// startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines, such
+// as "Ingress default/a one.test @a.yaml:1". Without arguments, that function waits for an empty snapshot.
 func running(t *testing.T, config Config) func(want ...string) {
 	t.Helper()
 	source, err := New(config)
@@ -66,7 +67,7 @@ func TestRunSeesEdits(t *testing.T) {
 	wait("Ingress default/a one.test @a.yaml:1")
 	replace(t, path, ingress("a", "two.test"))
 	wait("Ingress default/a two.test @a.yaml:1")
-	// As vim does it: the old file becomes the backup, a new one takes the name.
+	// Save as vim does: rename the old file to a backup, and write a new file.
 	if err := os.Rename(path, path+"~"); err != nil {
 		t.Fatal(err)
 	}
@@ -89,6 +90,7 @@ func TestRunSeesEdits(t *testing.T) {
 
 func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
 	folder := t.TempDir()
+	// publishVersion updates the volume as the kubelet does: it writes a new folder, and atomically points the link "..data" to it.
 	generation := func(name, host string) {
 		t.Helper()
 		if err := os.Mkdir(filepath.Join(folder, name), 0o700); err != nil {
@@ -148,7 +150,7 @@ func TestTheRescanFindsWhatNoEventTold(t *testing.T) {
 	folder := t.TempDir()
 	wait := running(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
 	wait()
-	// The directory's own events do not tell of a write through another hard link.
+	// A write through a hard link in another folder causes no inotify event in the watched folder.
 	other := filepath.Join(t.TempDir(), "a")
 	if err := os.WriteFile(other, []byte(ingress("a", "one.test")), 0o600); err != nil {
 		t.Fatal(err)

@@ -12,9 +12,11 @@ const goodPolicy = `---
 {apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {name: tls},
  spec: {targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.test, wellKnownCACertificates: System}}}`
 
+// editedPolicy returns goodPolicy after replacing strings, which are given as pairs of old and new.
 func editedPolicy(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(goodPolicy) }
 
-// targetsOf lists the targets of all policies, with "!" behind those that are closed.
+// targetsOf lists the Services that all BackendTLSPolicies target, as [NAMESPACE/]NAME[:PORT]. A trailing "!" means that the policy is
+// marked as unreadable, so that requests to the Service fail closed.
 func targetsOf(s *snapshot.Snapshot) string {
 	var all []string
 	for _, p := range s.BackendTLSPolicies {
@@ -32,6 +34,8 @@ func targetsOf(s *snapshot.Snapshot) string {
 	return strings.Join(all, " ")
 }
 
+// An invalid BackendTLSPolicy must not simply be ignored, because its Services would then get plain text. Any target that can still be
+// recognized must fail closed.
 func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
 	for text, want := range map[string]string{
 		editedPolicy("hostname", "hostName"):                            "app!",
@@ -59,6 +63,8 @@ func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
 	}
 }
 
+// Each step has the file's new content and the expected targets. A Service must keep failing closed, even across restarts, until the
+// policy is fixed or removed. Once a valid version exists, a later typo keeps that version in use.
 func TestWhatAPolicyHasClosedStaysClosed(t *testing.T) {
 	config, misspelt := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}, editedPolicy("hostname", "hostName")
 	for i, step := range [][2]string{
@@ -71,7 +77,7 @@ func TestWhatAPolicyHasClosedStaysClosed(t *testing.T) {
 		{misspelt, "app!"},
 		{service, ""},
 	} {
-		for range 2 { // the second start finds the copy of this content
+		for range 2 { // The second round simulates a restart with unchanged content.
 			d := newDesk(t, config)
 			d.folder = config.Folders[0]
 			d.source.good.resume(slog.New(slog.DiscardHandler))

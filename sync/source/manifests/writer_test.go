@@ -9,7 +9,8 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// watched gives a desk the events of its folder. lease stands for what the kernel says about writers.
+// newWatchedEnv returns a test environment whose folder is watched with inotify. checkWriter replaces the kernel's file lease, by
+// which the source finds out whether a file is open for writing.
 func watched(t *testing.T, config Config, lease func(*os.File) writer) *desk {
 	t.Helper()
 	d := newDesk(t, config)
@@ -20,10 +21,10 @@ func watched(t *testing.T, config Config, lease func(*os.File) writer) *desk {
 	return d
 }
 
-// notTheOwner is the answer to a daemon that reads the files of root.
+// leaseDenied simulates a daemon that does not own the file. It may not take a lease, and must rely on inotify events.
 func notTheOwner(*os.File) writer { return unknownWriter }
 
-// redirect opens a file as the shell does for >, and returns functions that write to it and close it.
+// openForWriting opens and truncates a file, as the shell does for ">". It returns functions that write to the file and close it.
 func (d *desk) redirect(name string) (write func(string), finish func()) {
 	d.t.Helper()
 	opened, err := os.OpenFile(filepath.Join(d.folder, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -44,6 +45,7 @@ const (
 	stillOpen        = "fault site.yaml: the file is not read while a program has it open for writing: let the program finish, or end it; what the file last held is still served"
 )
 
+// While a file is open for writing, its previous objects must stay in service, and changes to other files must still take effect.
 func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 	for name, lease := range map[string]func(*os.File) writer{"by lease": writerByLease, "by events": notTheOwner} {
 		t.Run(name, func(t *testing.T) {
@@ -82,6 +84,8 @@ func TestRunWaitsForTheWriterAndTakesAnEmptiedFile(t *testing.T) {
 func TestAStartWhileAFileIsBeingWritten(t *testing.T) {
 	const doubt = "warning site.yaml: the file lost objects just before headgate started, and may not be complete yet: " +
 		"they are still served for up to 2 minutes; touch the file to remove them now"
+	// restartMidWrite lets a first source serve the Ingresses a and b. It then starts rewriting their file with the given text, leaves
+	// the file open, and returns a second source with the same state folder.
 	begin := func(t *testing.T, lease func(*os.File) writer, written string) (d *desk, finish func()) {
 		t.Helper()
 		config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}

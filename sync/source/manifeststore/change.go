@@ -17,32 +17,32 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
-// Request names the manifest to change, and who asks.
+// Request describes a change by `headgate apply`, `delete` or `rollback`. Name is the stored manifest, and By is the user.
 type Request struct {
 	Name, By string
-	// IfMatch and IfNoneMatch are the preconditions of HTTP; "" is none.
+	// IfMatch and IfNoneMatch are the HTTP precondition headers, or "".
 	IfMatch, IfNoneMatch string
-	// Plugin says that the text for Put is a plugin. MayInstall allows changes to plugins.
+	// Plugin means that the text for Put is a Lua plugin. MayInstall is true if the user may change plugins.
 	Plugin, MayInstall bool
 }
 
-// Draft is a change that is not stored yet. From making one until its Commit, the caller lets no other change through.
+// Draft is a validated change that is not stored yet. The caller must not allow another change between creating and committing it.
 type Draft struct {
 	Version Version
-	// Changed is false if the manifest has that content already. Version is the current one then.
+	// Changed is false if the manifest already has this content. Version is then the current version.
 	Changed bool
-	// Snapshot is everything that would be served.
+	// Snapshot holds all objects that would be served after the change.
 	Snapshot *snapshot.Snapshot
-	// Objects are those of this manifest.
+	// Objects holds only the objects of this manifest.
 	Objects []manifests.Object
-	// Plugin is nil unless the manifest is one.
+	// Plugin is set if the manifest is a Lua plugin.
 	Plugin *snapshot.Plugin
 
 	record record
 	next   state
 }
 
-// Put drafts a manifest with that text, in place of the one of the same name.
+// Put returns a Draft that creates or replaces the named manifest.
 func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 	text, err := textfile.Decode(text)
 	if err != nil || !utf8.Valid(text) {
@@ -54,7 +54,7 @@ func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 	return o.draft(r, record{Version: Version{Plugin: r.Plugin}, Text: string(text)})
 }
 
-// Delete drafts the removal of a manifest.
+// Delete returns a Draft that removes a manifest.
 func (o *Overlay) Delete(r Request) (*Draft, error) {
 	if _, known := (*o.state.Load())[r.Name]; !known {
 		return nil, notFound(r.Name)
@@ -62,7 +62,8 @@ func (o *Overlay) Delete(r Request) (*Draft, error) {
 	return o.draft(r, record{Version: Version{Deleted: true}})
 }
 
-// Rollback drafts a new version with the content of an earlier one; 0 is the latest that has any.
+// Rollback returns a Draft for a new version with the content of version to. 0 selects the latest earlier version that is neither a
+// deletion nor damaged.
 func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	history, err := o.History(r.Name)
 	if err != nil {
@@ -83,6 +84,7 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	return o.draft(r, record{Version: Version{RollbackTo: to, Plugin: old.Plugin}, Text: old.Text})
 }
 
+// newDraft validates the next version of a manifest, and computes the state that would result.
 func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	all := *o.state.Load()
 	current := all[r.Name]
@@ -135,7 +137,7 @@ func (r Request) check(current manifest) error {
 	}
 	matches := func(header string) bool {
 		return current.exists() && slices.ContainsFunc(strings.Split(header, ","), func(tag string) bool {
-			tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/") // a proxy that compresses weakens tags
+			tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/") // A proxy that compresses responses turns ETags into weak ones.
 			return tag == "*" || tag == current.ETag()
 		})
 	}
@@ -148,6 +150,7 @@ func (r Request) check(current manifest) error {
 	return nil
 }
 
+// lastBase returns the objects from the cluster or the manifest folders, against which a change is checked.
 func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,7 +160,7 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 	return o.base, nil
 }
 
-// readable refuses a text with any mistake, and an empty one, which is what a failed pipe delivers.
+// checkParsed rejects a manifest with any error. It also rejects an empty one, which is what a failed shell pipe delivers.
 func readable(objects []manifests.Object, faults []snapshot.Fault) error {
 	var mistakes []string
 	for _, f := range faults {
@@ -171,7 +174,7 @@ func readable(objects []manifests.Object, faults []snapshot.Fault) error {
 	return Refuse(http.StatusUnprocessableEntity, "the manifest cannot be read", mistakes)
 }
 
-// unclaimed refuses objects that are defined elsewhere.
+// checkNoConflicts rejects objects that already exist in the snapshot.
 func unclaimed(s *snapshot.Snapshot, objects []manifests.Object) error {
 	var taken []string
 	for _, o := range alsoIn(s, objects) {
@@ -182,7 +185,7 @@ func unclaimed(s *snapshot.Snapshot, objects []manifests.Object) error {
 	return Refuse(http.StatusConflict, "objects are defined elsewhere", taken)
 }
 
-// Refuse makes the error for a change with mistakes; nil if there are none.
+// Refuse returns an API error that lists the mistakes of a change, or nil if there are none.
 func Refuse(status int, why string, mistakes []string) error {
 	const most = 100
 	if len(mistakes) == 0 {
@@ -194,12 +197,12 @@ func Refuse(status int, why string, mistakes []string) error {
 	return &api.Error{Status: status, Message: "nothing is changed: " + why, Details: mistakes}
 }
 
-// Commit stores a draft that has Changed, and has it served. After an error everything is as it was.
+// Commit stores a draft, whose Changed must be true, and signals that it should be served. On an error, nothing changes.
 func (o *Overlay) Commit(d *Draft) error {
 	if err := o.disk.write(d.record); err != nil {
 		return api.Errorf(http.StatusInsufficientStorage, "nothing is changed: the manifest cannot be stored: %v", err)
 	}
-	// What cannot be removed now is tried again by a later change.
+	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
 	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists)
 	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) })
@@ -216,7 +219,8 @@ func (o *Overlay) Commit(d *Draft) error {
 // Purge removes all but the current version from the disk.
 func (o *Overlay) Purge(v Version) error { return o.disk.prune(v.Name, 1) }
 
-// WhatIf returns what would be served with the objects of a text. Each takes the place and the age of the one of its name.
+// WhatIf returns the snapshot that would be served if the manifests in text were applied. An object that replaces an existing one
+// inherits its metadata, including its creation time.
 func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	base, err := o.lastBase()
 	if err != nil {

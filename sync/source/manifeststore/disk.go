@@ -15,8 +15,9 @@ import (
 	"headgate/internal/statefile"
 )
 
-// disk is the folder with the files NAME/VERSION.json. The highest number is the current version, so one rename commits a change.
-// The files hold Secrets: only the daemon's user may read them.
+// diskStore is the path of the folder that holds the manifests of `headgate apply`, as files named NAME/VERSION.json. The highest
+// number is the current version, so a single rename commits a change. The files can contain Secrets, so only the daemon's user may
+// read them.
 type disk string
 
 func diskOf(stateDir string) disk { return disk(filepath.Join(stateDir, "applied-manifests")) }
@@ -24,7 +25,7 @@ func diskOf(stateDir string) disk { return disk(filepath.Join(stateDir, "applied
 // record is the content of a file.
 type record struct {
 	Version
-	// Created holds the age of the objects that are older than this version.
+	// Created holds the creation times of the objects that existed before this version, by "KIND NAMESPACE/NAME".
 	Created map[string]time.Time `json:"created,omitempty"`
 	Text    string               `json:"text"`
 }
@@ -54,7 +55,7 @@ func (d disk) names() ([]string, error) {
 	return names, err
 }
 
-// versions returns the numbers, highest first.
+// versions returns the stored version numbers of a manifest, highest first.
 func (d disk) versions(name string) ([]int, error) {
 	list, err := entries(d.folder(name))
 	var numbers []int
@@ -69,6 +70,7 @@ func (d disk) versions(name string) ([]int, error) {
 	return numbers, err
 }
 
+// read loads one version. A file with invalid content gives a record that is marked as Damaged, not an error.
 func (d disk) read(name string, version int) (record, error) {
 	var r record
 	text, err := os.ReadFile(d.file(name, version))
@@ -83,7 +85,7 @@ func (d disk) read(name string, version int) (record, error) {
 	return r, nil
 }
 
-// write returns once the version would survive a loss of power. After an error it is not there.
+// write stores a version durably, so that it survives a power failure. On an error, the version is not stored.
 func (d disk) write(r record) error {
 	folder := d.folder(r.Name)
 	file := d.file(r.Name, r.Version.Version)
@@ -101,7 +103,7 @@ func (d disk) write(r record) error {
 	return nil
 }
 
-// prune keeps the newest versions. It removes the oldest first, so that a crash never makes an old one current.
+// prune deletes all but the newest keep versions. It deletes the oldest first, so that a crash never makes an old version current.
 func (d disk) prune(name string, keep int) error {
 	numbers, err := d.versions(name)
 	if err != nil {

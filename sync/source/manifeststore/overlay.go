@@ -13,10 +13,11 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// Over returns base with the applied objects.
+// Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().over(base) }
 
-// over lets an applied object win over one of the same name in base: that one came later, or the apply would have been refused.
+// over adds the applied objects and plugins to base. On a name conflict the applied object wins, with a warning. It is the older of
+// the two, because otherwise the apply would have been rejected.
 func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
 	var plugins []*snapshot.Plugin
@@ -40,7 +41,7 @@ func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 	return patch(base, objects, faults).WithPlugins(plugins, nil)
 }
 
-// alsoIn returns the objects whose names s has too.
+// alsoIn returns the objects for which the snapshot has an object of the same kind and name.
 func alsoIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.Object) {
 	if len(objects) == 0 {
 		return nil
@@ -55,12 +56,13 @@ func alsoIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.
 	return both
 }
 
-// exists is false for what stands in for a ConfigMap that the cluster does not let us read.
+// exists reports whether o is a real object, rather than nil or the placeholder for an unreadable ConfigMap.
 func exists(o snapshot.Object) bool {
 	c, isConfigMap := o.(*snapshot.ConfigMap)
 	return o != nil && (!isConfigMap || c.Unreadable == "")
 }
 
+// patch returns a copy of base with the objects added or replaced, and the faults appended.
 func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapshot.Fault) *snapshot.Snapshot {
 	if len(objects)+len(faults) == 0 {
 		return base
@@ -85,11 +87,11 @@ type Overlay struct {
 	*layers.Notifier
 
 	mu      sync.Mutex         // guards the fields below
-	base    *snapshot.Snapshot // the objects below this layer when the loop last read it; nil before that
+	base    *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
 	given   uint64             // the version of the layer that the loop has read
 	served  uint64             // the version that the proxy serves
-	waiting map[string]bool    // manifests with settings that wait for a reload
-	passed  chan struct{}      // closed and replaced when served or waiting changes
+	waiting map[string]bool    // the manifests that need an nginx reload to take full effect
+	passed  chan struct{}      // closed and replaced when servedVersion or waiting changes
 }
 
 // NewOverlay returns the layer of a Store.
@@ -110,7 +112,7 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 	o.given = version
 }
 
-// Applied is called by the loop when the proxy serves the version that was tracked last.
+// Applied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
 func (o *Overlay) Applied(problems []problem.Problem) {
 	waiting := map[string]bool{}
 	for _, p := range problems {
@@ -129,7 +131,7 @@ func (o *Overlay) Applied(problems []problem.Problem) {
 	}
 }
 
-// AwaitServed reports whether the proxy served the current version of a manifest before ctx ended.
+// AwaitServed waits until the proxy serves the current version of a manifest. It returns false if ctx ends first.
 func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()

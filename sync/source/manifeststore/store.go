@@ -1,6 +1,8 @@
-// Package manifeststore keeps the manifests of `headgate apply` on this host's disk, with their versions, and lays their objects
-// over those of the cluster or the folders. A change is checked as a whole, written, and only then served. The daemon puts an
-// Overlay between the loss guard and the loop, so the guard never holds a deliberate delete.
+// Package manifeststore stores the manifests of `headgate apply` on this host's disk, with a history of versions, and adds their
+// objects to the objects from the cluster or the manifest folders. A change is validated as a whole, then written, and only then
+// served.
+//
+// The objects are added after the guard against accidental mass deletions, so a deliberate delete is never held back.
 package manifeststore
 
 import (
@@ -25,15 +27,15 @@ import (
 )
 
 const (
-	keptVersions = 10  // of each manifest
-	keptDeleted  = 100 // manifests that can still be rolled back
+	keptVersions = 10  // versions that are kept per manifest
+	keptDeleted  = 100 // deleted manifests that can still be rolled back
 	maxManifests = 10_000
 )
 
-// validName also keeps a name safe as that of a folder.
+// validName matches manifest names. They are also used as folder names, so they must be safe in a path.
 var validName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9._]{0,98}[a-z0-9])?$`)
 
-// CheckName says what is wrong with the name of a manifest.
+// CheckName returns an error if a manifest name is invalid.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
 		return api.Errorf(http.StatusBadRequest, "%q is not a name for a manifest: write up to 100 lower-case letters, digits, '-', '_' and '.', such as shop", name)
@@ -63,11 +65,11 @@ func (v Version) ETag() string { return strconv.Quote(strconv.Itoa(v.Version)) }
 // Manifest is a version with its objects.
 type Manifest struct {
 	Version
-	// YAML lacks comments and the values of Secrets. Of a plugin, it is the source.
+	// YAML is the content without comments and with Secret values redacted. For a plugin, it is the Lua source.
 	YAML string `json:"yaml"`
 }
 
-// manifest is the current version of one name. It is never changed once it is in a state.
+// manifest is the parsed current version of a manifest. It is immutable once it is part of a state.
 type manifest struct {
 	Version
 	objects []manifests.Object
@@ -78,7 +80,7 @@ type manifest struct {
 
 func (m manifest) exists() bool { return m.Version.Version > 0 && !m.Deleted }
 
-// state is all manifests by name, with the deleted ones. It is replaced as a whole.
+// state holds all manifests by name, including deleted ones. A change replaces the whole map.
 type state map[string]manifest
 
 // Store holds the manifests. It is safe for concurrent use.
@@ -114,11 +116,11 @@ func Open(stateDir string) (*Store, error) {
 	return s, nil
 }
 
-// parse reads the objects and gives each its age.
+// parse parses a stored version, and sets the creation time of each object.
 func (r record) parse() (m manifest) {
 	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }()
 	origin := snapshot.AppliedOrigin + r.Name
-	if r.Damaged { // an older version is no substitute: it may lack access control
+	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
 			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`", r.Version.Version, r.Name)}}}
 	}
@@ -140,7 +142,7 @@ func (r record) parse() (m manifest) {
 	return manifest{Version: r.Version, objects: set.Objects, faults: set.Faults}
 }
 
-// List returns the current version of each manifest, by name.
+// List returns the current version of each manifest, sorted by name.
 func (s *Store) List() []Version {
 	all := *s.state.Load()
 	var list []Version
@@ -163,7 +165,7 @@ func (s *Store) Digests() map[string]string {
 	return digests
 }
 
-// History returns the versions that are kept of a manifest, newest first.
+// History returns the stored versions of a manifest, newest first.
 func (s *Store) History(name string) ([]Version, error) {
 	if _, known := (*s.state.Load())[name]; !known {
 		return nil, notFound(name)
@@ -201,7 +203,7 @@ func (s *Store) Get(name string, version int) (Manifest, error) {
 	return Manifest{r.Version, text}, err
 }
 
-// content reads a version that has objects.
+// readContent reads a version, and returns a 404 error if it is missing, damaged or a deletion.
 func (s *Store) content(name string, version int) (record, error) {
 	r, err := s.disk.read(name, version)
 	if errors.Is(err, fs.ErrNotExist) || r.Deleted || r.Damaged {

@@ -24,12 +24,13 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// stacked is an Overlay on an empty source. Snapshot reads it as the loop does.
+// testStore is the store of `headgate apply`, layered on an empty source. Its Snapshot method returns the objects that would be served.
 type stacked struct {
 	*Overlay
 	*layers.Stack
 }
 
+// openStore opens the store in dir, as the daemon does at startup, and returns it with its first snapshot.
 func open(t *testing.T, dir string) (stacked, *snapshot.Snapshot) {
 	t.Helper()
 	store, err := Open(dir)
@@ -42,6 +43,7 @@ func open(t *testing.T, dir string) (stacked, *snapshot.Snapshot) {
 
 var shop = Request{Name: "shop"}
 
+// applyService commits a new version of the manifest "shop", which holds one Service with the given port.
 func put(o stacked, port int) error {
 	d, err := o.Put(shop, fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: %d}]}}", port))
 	if err != nil {
@@ -93,7 +95,7 @@ func TestWhatCannotBeStoredIsNotServed(t *testing.T) {
 	o, _ := open(t, t.TempDir())
 	must(t, put(o, 80))
 	before, _ := o.Snapshot()
-	must(t, os.Mkdir(o.disk.file("shop", 2), 0o700))
+	must(t, os.Mkdir(o.disk.file("shop", 2), 0o700)) // A folder in place of the next version's file makes the write fail.
 	err := put(o, 81)
 	if after, _ := o.Snapshot(); err == nil || after != before {
 		t.Errorf("error %v, and %+v is served", err, after.Services[0])
@@ -104,11 +106,12 @@ func TestAManifestIsNotServedWhileItsSettingsWaitForAReload(t *testing.T) {
 	o, _ := open(t, t.TempDir())
 	must(t, put(o, 80))
 	s, _ := o.Snapshot()
+	// With a canceled context, AwaitServed reports the current state without waiting.
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	o.Applied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
 	if o.AwaitServed(ended, "shop") || !o.AwaitServed(ended, "blog") {
-		t.Error("shop must wait, and no other")
+		t.Error("only the manifest shop must wait for the reload")
 	}
 	o.Applied(nil)
 	if !o.AwaitServed(ended, "shop") {

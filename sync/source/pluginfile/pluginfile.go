@@ -1,5 +1,5 @@
-// Package pluginfile reads what the daemon must know of a plugin from its text: the hooks and the schema. It only parses Lua; the daemon
-// has no means to run it.
+// Package pluginfile extracts the hooks and the configuration schema from the source of a Lua plugin. It only parses the code; plugins
+// run in nginx, never in the daemon.
 package pluginfile
 
 import (
@@ -17,10 +17,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Extension ends the name of a plugin's file.
+// Extension is the file extension of plugins.
 const Extension = ".lua"
 
-// MaxBytes bounds a file.
+// MaxBytes is the size limit of a plugin file.
 const MaxBytes = 256 << 10
 
 // Error is a mistake in a plugin.
@@ -31,7 +31,7 @@ type Error struct {
 	Message string
 }
 
-// Place is the file and the line.
+// Place returns "file:line", or just the file if the line is unknown.
 func (e *Error) Place() string {
 	if e.Line == 0 {
 		return e.Origin
@@ -43,7 +43,7 @@ func (e *Error) Error() string { return e.Place() + ": " + e.Message }
 
 // Parse reads a plugin. origin names its file in messages.
 func Parse(name, origin string, text []byte) (*snapshot.Plugin, *Error) {
-	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf")) // as editors on Windows write it
+	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf")) // Remove the byte order mark that Windows editors add.
 	p := &snapshot.Plugin{Name: name, Origin: origin, Source: string(text)}
 	if err := read(p); err != nil {
 		err.Origin = origin
@@ -52,6 +52,7 @@ func Parse(name, origin string, text []byte) (*snapshot.Plugin, *Error) {
 	return p, nil
 }
 
+// analyze validates p.Source, and fills in the hooks and the schema from the table that the plugin returns.
 func read(p *snapshot.Plugin) *Error {
 	if err := plugins.CheckName(p.Name); err != nil {
 		return &Error{Message: err.Error()}
@@ -80,6 +81,7 @@ func read(p *snapshot.Plugin) *Error {
 	if slices.Sort(p.Hooks); len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
+	// The plugin's own code cannot loop forever if all hooks are written inline, and their "function" keywords are the only ones counted.
 	p.Finite = inPlace == len(p.Hooks) && countRepeaters(p.Source) == inPlace
 	return nil
 }
@@ -95,6 +97,7 @@ func syntaxError(err error, lastLine int) *Error {
 	return &Error{Line: syntax.Pos.Line, Message: fmt.Sprintf("%s near %.20q", syntax.Message, syntax.Token)}
 }
 
+// returnedTable returns the table literal of the final return statement, or nil.
 func returned(statements []ast.Stmt) *ast.TableExpr {
 	if len(statements) == 0 {
 		return nil
@@ -117,7 +120,7 @@ func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
 		p.Schema, err = readSchema(field.Value)
 	case slices.Contains([]string{"access", "header", "body", "log", "task"}, name):
 		p.Hooks = append(p.Hooks, name)
-	default: // a misspelled hook may be meant to keep clients out
+	default: // Reject unknown fields, because a misspelled hook may be an access check that would silently not run.
 		return &Error{Line: line, Message: fmt.Sprintf("a plugin has no field %.40q; write schema, access, header, body, log or task", name)}
 	}
 	return err
@@ -130,12 +133,12 @@ func keyOf(field *ast.Field) string {
 	return ""
 }
 
-// countRepeaters counts the keywords through which code may come to run twice: loops, jumps and functions.
+// countLoopsAndFunctions counts the keywords that can make code run repeatedly: loops, goto, and functions, which allow recursion.
 func countRepeaters(source string) (n int) {
 	scanner := parse.NewScanner(strings.NewReader(source), "")
 	for {
 		token, err := scanner.Scan(&parse.Lexer{})
-		if err != nil || token.Type < 0 { // the text has been parsed, so this is its end
+		if err != nil || token.Type < 0 { // The source is known to parse, so this can only be its end.
 			return n
 		}
 		if slices.Contains([]int{parse.TFor, parse.TWhile, parse.TRepeat, parse.TGoto, parse.TFunction}, token.Type) {

@@ -17,6 +17,9 @@ import (
 
 const onlyLiterals = "the schema is read without running the plugin; write it in place, of tables, strings, numbers and booleans only"
 
+// readSchema converts the "schema" table in a Lua plugin's syntax tree, which declares the plugin's configuration fields. For example:
+//
+//	schema = { header = { type = "string", required = true } }
 func readSchema(written ast.Expr) (*snapshot.PluginField, *Error) {
 	table, is := written.(*ast.TableExpr)
 	if !is {
@@ -35,6 +38,7 @@ func readSchema(written ast.Expr) (*snapshot.PluginField, *Error) {
 	return schema, nil
 }
 
+// readFieldSpec converts the declaration of one field. It goes through JSON, so that the decoder rejects unknown keys and wrong types.
 func readDescription(written ast.Expr) (f *snapshot.PluginField, err error) {
 	value, is := literal(written)
 	if !is {
@@ -55,7 +59,7 @@ func readDescription(written ast.Expr) (f *snapshot.PluginField, err error) {
 	return f, plugins.CheckField(f)
 }
 
-// literal gives a constant as a value of encoding/json. An empty table becomes a map.
+// evalLiteral converts a Lua constant into a Go value that encoding/json can marshal. ok is false for any other expression.
 func literal(written ast.Expr) (value any, is bool) {
 	switch e := written.(type) {
 	case *ast.TrueExpr:
@@ -66,7 +70,7 @@ func literal(written ast.Expr) (value any, is bool) {
 		return e.Value, true
 	case *ast.NumberExpr:
 		text := e.Value
-		if strings.ContainsAny(text, "xX") { // Go reads hexadecimal only with an exponent
+		if strings.ContainsAny(text, "xX") { // ParseFloat accepts a hexadecimal number only with an exponent.
 			text += "p0"
 		}
 		n, err := strconv.ParseFloat(text, 64)
@@ -81,6 +85,7 @@ func literal(written ast.Expr) (value any, is bool) {
 	return nil, false
 }
 
+// evalTable converts a table into a slice or a map; an empty table becomes a map. It rejects a mix of list items and keys.
 func literalTable(table *ast.TableExpr) (value any, is bool) {
 	var list []any
 	entries := map[string]any{}

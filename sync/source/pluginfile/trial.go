@@ -8,23 +8,25 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Loader is the proxy. Only it knows all rules of its Lua, and what a plugin does while it is loaded.
+// Loader loads a plugin in nginx. That finds errors which parsing cannot: code that nginx's Lua rejects, and code that fails while
+// loading.
 type Loader interface {
-	// LoadPlugin returns the error of Lua, or "". err means that the proxy has not said.
+	// LoadPlugin returns Lua's error message, or "" if the plugin loads. A non-nil err means that nginx gave no result.
 	LoadPlugin(ctx context.Context, name, source string, hooks []string) (verdict string, err error)
 }
 
+// luaErrorPattern splits an error such as "auth.lua:12: message" into the optional line number and the message.
 var placed = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
 
-// Try has the proxy load a plugin and forget it. It returns the mistake, if there is one, and whether the proxy has answered.
+// TryLoad asks nginx to load a plugin without installing it. It returns the plugin's error, if any, and whether nginx responded.
 func Try(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, answered bool) {
 	verdict, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
 	if err != nil || verdict == "" {
-		return nil, err == nil //nolint:nilerr // no answer is no mistake of the plugin
+		return nil, err == nil //nolint:nilerr // a missing response is not an error in the plugin
 	}
 	mistake = &Error{Origin: p.Origin, Message: verdict}
 	if parts := placed.FindStringSubmatch(verdict); parts != nil {
-		mistake.Line, _ = strconv.Atoi(parts[1]) // 0 without one
+		mistake.Line, _ = strconv.Atoi(parts[1]) // 0 if the message has no line number
 		mistake.Message = parts[2]
 	}
 	return mistake, true
