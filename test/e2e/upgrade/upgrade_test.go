@@ -1,10 +1,14 @@
-// Package upgrade starts today's daemon on the files that a released one has stored.
+// Package upgrade checks that the current daemon can take over the files that earlier releases stored.
 //
-// The samples were written by the binaries of the releases, and must never be regenerated. Their keys and tokens protect nothing.
-// For testdata/first-release, release 0.1 served the manifests
-// beside it, at first without the Ingress z-younger, and with good versions of the Ingress broken (for kept.test) and of the Service
-// plain (with p2c). The Ingress closed was closed by auth-url then. The gossip keyring has its sample in group/gossip.
-// The wrong value of broken was that of ssl-redirect, which has a default by now.
+// The samples in testdata were written by the released binaries, and must never be regenerated. Their keys and tokens protect nothing.
+//
+// testdata/first-release comes from release 0.1, which served the manifests in that folder with this history:
+//   - The Ingress z-younger was added later, so it loses a conflict against a-older.
+//   - The Ingress "broken" (for kept.test) and the Service "plain" (with the algorithm p2c) were valid at first.
+//     The mistake in "broken" was then a wrong value for ssl-redirect, which today falls back to a default.
+//   - The Ingress "closed" returned 503 because of its auth-url annotation.
+//
+// The sample of the gossip keyring is in group/gossip.
 package upgrade
 
 import (
@@ -34,7 +38,8 @@ const (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// With an empty source, lossguard.json keeps the state log in force, and applied.json brings the profiles that it needs.
+// Without any manifests, the daemon must keep serving the saved routes in state.log. lossguard.json tells it that objects have
+// vanished, and applied.json supplies the nginx settings that those routes need.
 func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
@@ -45,7 +50,8 @@ func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	h.servesSample(t)
 }
 
-// With the source, last-good.json stands in for broken objects, and the first-seen times decide a conflict.
+// With the manifests, the daemon must replace invalid objects with their versions in last-good.json. It must also decide a conflict by
+// the stored times at which it first saw each object.
 func TestStoredVersionsAndAgesCount(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
@@ -56,7 +62,7 @@ func TestStoredVersionsAndAgesCount(t *testing.T) {
 	h.servesSample(t)
 }
 
-// What a daemon stores for the same manifests has the modes that docs/reference/files.md promises.
+// Newly written state files can contain secrets, so their permissions must not exceed those in docs/reference/files.md.
 func TestModesOfStoredSecrets(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
@@ -85,17 +91,18 @@ func TestModesOfStoredSecrets(t *testing.T) {
 	}
 }
 
-// host has a network of its own, where the ports of the sample's backends are free.
+// host is a gateway in its own network namespace, where the fixed ports of the sample's backends are free.
 type host struct {
 	*product.Gateway
 	network *netns.Namespace
 }
 
+// newHost copies a sample's state folder and starts its backends, but not the daemon.
 func newHost(t *testing.T, sample, settings string) host {
 	t.Helper()
 	h := host{product.NewGateway(t, settings), netns.New(t)}
 	product.Must(t, os.CopyFS(filepath.Join(h.Dir, "state"), os.DirFS(sample+"/state")))
-	guard := h.stored("lossguard.json") // it names its source
+	guard := h.stored("lossguard.json") // contains the path of the manifests, which differs in the test
 	product.Must(t, os.WriteFile(guard, bytes.ReplaceAll(read(t, guard), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
 
 	h.backend(t, "127.0.0.1:8080").Start()
@@ -105,10 +112,10 @@ func newHost(t *testing.T, sample, settings string) host {
 	return h
 }
 
-// stored is the path of a file in the state directory.
+// statePath returns the path of a file in the state folder.
 func (h host) stored(name string) string { return filepath.Join(h.Dir, "state", name) }
 
-// backend answers with the path that it was asked for.
+// newBackend returns an unstarted server that responds with the request's path.
 func (h host) backend(t *testing.T, address string) *httptest.Server {
 	t.Helper()
 	s := &httptest.Server{Config: &http.Server{
@@ -131,7 +138,7 @@ func (h host) start(t *testing.T) {
 	}))
 }
 
-// await repeats a command until its output matches.
+// awaitOutput repeats a headgate command until its output matches the regular expression.
 func (h host) await(t *testing.T, pattern string, command ...string) {
 	t.Helper()
 	var out []byte
@@ -142,6 +149,7 @@ func (h host) await(t *testing.T, pattern string, command ...string) {
 	})
 }
 
+// checkServesSample checks the routes that all samples have, and that the daemon has not rejected any stored file.
 func (h host) servesSample(t *testing.T) {
 	t.Helper()
 	for url, want := range map[string]string{
@@ -158,7 +166,7 @@ func (h host) servesSample(t *testing.T) {
 	}
 }
 
-// get returns the status and, of a good answer, the body and the name in the certificate.
+// get returns the response's status. For a 200, it appends the body and, over TLS, the common name of the certificate.
 func (h host) get(t *testing.T, url string) string {
 	t.Helper()
 	response := httpclient.Client{HTTP: h.HTTP, HTTPS: h.HTTPS, Dial: h.network.Dial}.Get(t.Context(), url).Must(t)
