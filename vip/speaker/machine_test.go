@@ -12,7 +12,15 @@ import (
 	"headgate/vip/election"
 )
 
-// vip makes a VIP with one address; options change it.
+// These tests run the failover logic for virtual IPs (VIPs) on simulated hosts, with a simulated clock and network.
+//
+//   - An owner is a host whose VIP process (the speaker) believes that it has the VIP. A holder is a host whose kernel has the address.
+//     kill ends only the speaker, so the address stays until it expires. powerOff removes the whole host.
+//   - heartbeatsTo[i] = false blocks a host's heartbeats to host i. l2To[i] = false blocks all its traffic to host i, including ARP.
+//   - newSimulation takes a seed, the number of hosts and the VIPs.
+//   - runUntil takes a description, a timeout and a condition, and returns the elapsed time.
+
+// newVIP returns a VIP with one address on eth0.
 func vip(ip string, options ...func(*VIP)) VIP {
 	a := netip.MustParseAddr(ip)
 	v := VIP{Name: ip, Addresses: []Address{{IP: a, Bits: a.BitLen(), Interface: "eth0"}}}
@@ -25,7 +33,7 @@ func vip(ip string, options ...func(*VIP)) VIP {
 func noPreempt(v *VIP)                        { v.NoPreempt = true }
 func preemptAfter(d time.Duration) func(*VIP) { return func(v *VIP) { v.PreemptDelay = d } }
 
-// settled starts all hosts and waits for one owner for each VIP.
+// startGroup starts the given number of hosts, and waits until each VIP has one owner.
 func settled(t *testing.T, hosts int, vips ...VIP) *world {
 	t.Helper()
 	return settledFrom(t, 1, hosts, vips...)
@@ -52,7 +60,7 @@ func (w *world) oneOwnerEach() bool {
 	return true
 }
 
-// owner is the host that owns the first VIP; other is the next one.
+// owner returns the owner of the first VIP, and fails the test unless there is exactly one.
 func (w *world) owner() *simHost {
 	w.t.Helper()
 	owners := w.owners(w.vips[0])
@@ -67,6 +75,7 @@ func (w *world) host(name election.Host) *simHost {
 	return w.hosts[i]
 }
 
+// hostAfter returns the next host in the list, wrapping around. With two hosts, that is the other host.
 func (w *world) other(than *simHost) *simHost { return w.hosts[(than.index+1)%len(w.hosts)] }
 
 func (w *world) noGap() {
@@ -82,13 +91,13 @@ func (w *world) ownedBy(h *simHost) func() bool {
 	return func() bool { return slices.Equal(w.owners(w.vips[0]), []election.Host{h.name}) }
 }
 
-// quiet checks that nothing changes any more.
+// wantStable runs the simulation for d, and checks that no VIP changes its state on any host.
 func (w *world) quiet(d time.Duration) {
 	w.t.Helper()
 	before := w.transitions
 	w.run(d)
 	if w.transitions != before {
-		w.fail("%d transitions in a quiet time", w.transitions-before)
+		w.fail("%d transitions while the VIPs should be stable", w.transitions-before)
 	}
 }
 
@@ -112,7 +121,7 @@ func TestStartAllAtOnce(t *testing.T) {
 			h.start()
 		}
 		took := w.until("one owner each", time.Second, w.oneOwnerEach)
-		starts := hosts * 2 // from Init to Backup, or to Active later
+		starts := hosts * 2 // each host moves both VIPs from Init to Backup; then each VIP becomes Active once
 		w.run(30 * time.Second)
 		if w.transitions != starts+2 {
 			w.fail("%d transitions of %d hosts, want %d", w.transitions, hosts, starts+2)
@@ -121,7 +130,7 @@ func TestStartAllAtOnce(t *testing.T) {
 	}
 }
 
-// One member of the configuration is not there yet.
+// Two of three configured hosts must elect an owner without the third, which starts later.
 func TestStartWithoutAMember(t *testing.T) {
 	w := newWorld(t, 1, 3, vip("192.0.2.10"))
 	w.hosts[0].start()
@@ -153,7 +162,7 @@ func TestSpeakerKilled(t *testing.T) {
 	}
 }
 
-// The speaker is restarted faster than its address expires, and nobody else may have it: nothing is lost.
+// The only running speaker restarts before its address expires. It must adopt the address without an outage.
 func TestRestartAdopts(t *testing.T) {
 	w := newWorld(t, 1, 2, vip("192.0.2.10"))
 	h := w.hosts[0]
@@ -172,7 +181,7 @@ func TestRestartAdopts(t *testing.T) {
 	w.noGap()
 }
 
-// A stop that nobody can take over from leaves the address, for the next start.
+// If no other host can take over, a stopping speaker leaves the address in the kernel, and adopts it at its next start.
 func TestStopAlone(t *testing.T) {
 	w := newWorld(t, 1, 2, vip("192.0.2.10"))
 	h := w.hosts[0]
@@ -227,7 +236,7 @@ func TestPlannedMoves(t *testing.T) {
 	}
 }
 
-// Moves may be asked for anywhere, and the new owner keeps the VIP against a better one.
+// A move can be ordered on any host, and the new owner then keeps the VIP although another host ranks better.
 func TestMoveFromAThirdHost(t *testing.T) {
 	w := settled(t, 3, vip("192.0.2.10", preemptAfter(time.Second)))
 	old := w.owner()
@@ -275,7 +284,7 @@ func TestReleaseAndMoveBack(t *testing.T) {
 	w.until("moved back", time.Second, w.ownedBy(old))
 }
 
-// Released on both hosts it is nobody's, and a move brings it to the one or the other, wherever it is asked for.
+// After both hosts have released the VIP, it has no owner. A move must assign it again, whichever host gets the command.
 func TestMoveOfWhatIsNobodys(t *testing.T) {
 	for _, to := range []int{0, 1} {
 		for _, by := range []int{0, 1} {
@@ -364,7 +373,7 @@ func TestHostDies(t *testing.T) {
 				longest = max(longest, took)
 			}
 			t.Logf("at most %s", longest)
-			// 150 ms without a heartbeat, the detectors' and the hosts' clocks; the probing is over by then.
+			// The limit is the heartbeat timeout of 150 ms, plus timer granularity and clock drift. The ARP probe runs during the timeout.
 			if longest > 230*time.Millisecond {
 				t.Errorf("taken over after %s", longest)
 			}
@@ -372,9 +381,8 @@ func TestHostDies(t *testing.T) {
 	}
 }
 
-// A host that takes a VIP back is killed just after it announced it and before its word is out: the owner knows nothing of
-// that, and clients have it in their caches. They are led back before the kernel of the dead one, or its next run,
-// takes the address off.
+// A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to it, while the
+// owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host.
 func TestKilledWhileItTakes(t *testing.T) {
 	for name, restart := range map[string]time.Duration{"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -395,7 +403,8 @@ func TestKilledWhileItTakes(t *testing.T) {
 	}
 }
 
-// The owner is killed while it hands over: its kernel answers for a while, and the new owner announces until that is over.
+// The old owner is killed during a handover. Its kernel responds to ARP until the address expires, so the new owner must keep
+// announcing the VIP until after that.
 func TestKilledWhileItGives(t *testing.T) {
 	for seed := range uint64(20) {
 		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
@@ -406,13 +415,13 @@ func TestKilledWhileItGives(t *testing.T) {
 		w.until("both have it", time.Second, func() bool { return len(w.holders(w.vips[0])) == 2 })
 		old.kill()
 		w.until("the old address expires", 3*time.Second, func() bool { return len(w.holders(w.vips[0])) == 1 })
-		w.cache[w.vips[0].Addresses[0].IP] = old // it answered somebody in its last moment
+		w.cache[w.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
 		took := w.until("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool { return w.cache[w.vips[0].Addresses[0].IP] == other })
 		t.Logf("after %s", took)
 	}
 }
 
-// served checks that the host that a client has in its cache serves.
+// wantClientsServed checks that the host in the clients' ARP cache serves the VIP.
 func (w *world) served(v VIP) {
 	w.t.Helper()
 	if h := w.cache[v.Addresses[0].IP]; !h.serves(v) {
@@ -425,7 +434,7 @@ func TestHealAfterAPartition(t *testing.T) {
 	old := w.owner()
 	other := w.other(old)
 	old.l2To[other.index], other.l2To[old.index] = false, false
-	w.until("two owners apart", time.Second, func() bool { return len(w.owners(w.vips[0])) == 2 })
+	w.until("one owner on each side", time.Second, func() bool { return len(w.owners(w.vips[0])) == 2 })
 	w.run(20 * time.Second)
 	old.l2To[other.index], other.l2To[old.index] = true, true
 	took := w.until("one owner", time.Second, w.ownedBy(other))
@@ -438,7 +447,7 @@ func TestHealAfterAPartition(t *testing.T) {
 	}
 }
 
-// Gossip and heartbeats are blocked, the L2 lives: the probe finds the owner.
+// Heartbeats are blocked, but ARP works. The backup's ARP probe finds the owner, so the VIP must not move.
 func TestBlockedSessions(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10"))
 	old := w.owner()
@@ -465,7 +474,7 @@ func TestProxyDies(t *testing.T) {
 	if r := w.other(old).vipState(w.vips[0]).reason; r != OwnerUnready {
 		t.Errorf("taken because of %s", r)
 	}
-	// Nobody could serve it: it stays, and moves as soon as somebody can.
+	// While both proxies are dead, the VIP stays where it is. It moves as soon as the other proxy is back.
 	w.other(old).proxy = false
 	w.quietAfter(100*time.Millisecond, 2*time.Minute)
 	w.ownerIs(w.other(old))
@@ -485,8 +494,7 @@ func (w *world) ownerIs(h *simHost) {
 	}
 }
 
-// A proxy that hangs is replaced; where all hang the VIP stays, and moves once another host has been ready for a moment
-// and the owner has not.
+// The VIP leaves a host whose proxy hangs. If all proxies hang, it stays until another proxy has been ready for a moment.
 func TestProxyHangs(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10", noPreempt))
 	old := w.owner()
@@ -504,7 +512,7 @@ func TestProxyHangs(t *testing.T) {
 	}
 }
 
-// A busy machine lets both proxies be judged hung. They come back in any order, and that moves nothing.
+// Under heavy load, both proxies may seem to hang at about the same time. The VIP must end up where it was.
 func TestBothProxiesHang(t *testing.T) {
 	for seed := range uint64(50) {
 		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
@@ -516,10 +524,11 @@ func TestBothProxiesHang(t *testing.T) {
 		before := w.transitions
 		w.run(10 * time.Second)
 		w.ownerIs(old)
-		// The one that is judged first cannot know that the other one will be: then one move, and back again.
+		// If the owner notices its own hang first, the VIP may move away and back. That is four transitions.
 		if moved := w.transitions - before; moved > 4 {
 			w.fail("%d transitions", moved)
 		}
+		// If both hosts notice the hang at once, nothing may move, even if the backup's proxy recovers slightly earlier.
 		for _, h := range w.hosts {
 			h.hangs = true
 			h.machine.setHealth(h.health())
@@ -539,8 +548,8 @@ func TestBothProxiesHang(t *testing.T) {
 	}
 }
 
-// The owner's proxy is dead, and the hosts do not hear each other: it may be that the other one can serve, so it is let
-// take the VIP. A proxy that only says nothing may serve, and the VIP stays.
+// Heartbeats are blocked, so the owner cannot know whether the other host could serve. If the owner's proxy is dead, it gives the VIP
+// up to let the other host try. If the proxy only hangs, it may still be serving, so the VIP stays.
 func TestUnheardProxyFails(t *testing.T) {
 	for _, dead := range []string{"hangs", "dies"} {
 		w := settled(t, 2, vip("192.0.2.10", noPreempt))
@@ -560,7 +569,7 @@ func TestUnheardProxyFails(t *testing.T) {
 	}
 }
 
-// The owner does not hear that another host could serve. That one takes the VIP, and keeps it.
+// The owner's proxy fails, but the owner receives no heartbeats, so it offers the VIP to nobody. The other host must take it anyway.
 func TestDeafOwnerWithoutProxy(t *testing.T) {
 	for _, fault := range []func(h *simHost){func(h *simHost) { h.hangs = true }, func(h *simHost) { h.proxy = false }} {
 		for seed := range uint64(10) {
@@ -577,8 +586,8 @@ func TestDeafOwnerWithoutProxy(t *testing.T) {
 	}
 }
 
-// So it is where the owner has never heard of that host, because it was started since: what answers for the VIP is a stranger
-// to it, and a VIP that it cannot serve is left to whoever answers.
+// As in the previous test, but the owner has restarted and does not know the other host at all. An owner that cannot serve must give
+// way even to an unknown machine that responds for the VIP.
 func TestOwnerWithoutProxyThatNeverHeardOfTheOther(t *testing.T) {
 	for seed := range uint64(10) {
 		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
@@ -598,8 +607,8 @@ func TestOwnerWithoutProxyThatNeverHeardOfTheOther(t *testing.T) {
 	}
 }
 
-// Both proxies had fallen silent, and when the other one is back the owner's dies: the other one is asked before the VIP goes,
-// whenever that happens.
+// Both proxies hang. Then the backup's proxy recovers, and the owner's proxy dies after a varying delay. Whatever the delay, the owner
+// must offer the VIP before it removes the address, so that the address always has a holder.
 func TestProxyDiesWhileItIsWaitedFor(t *testing.T) {
 	for after := time.Duration(0); after < 400*time.Millisecond; after += 5 * time.Millisecond {
 		w := settled(t, 2, vip("192.0.2.10"))
@@ -626,7 +635,7 @@ func TestProxyDiesWhileItIsWaitedFor(t *testing.T) {
 	}
 }
 
-// A host that must not serve gives the VIP up, whoever else is there.
+// A host that is forbidden to serve gives the VIP up, even if there is no other host.
 func TestForbidden(t *testing.T) {
 	w := settled(t, 1, vip("192.0.2.10"))
 	h := w.owner()
@@ -637,7 +646,7 @@ func TestForbidden(t *testing.T) {
 	}
 }
 
-// The proxy is dead and nobody else is ready: the link, and the administrator, still count.
+// A lone host keeps its VIP although its proxy is dead. A release command or a lost link must still make it give the VIP up.
 func TestLeavingWithoutProxy(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(h *simHost)
@@ -661,7 +670,8 @@ func TestLeavingWithoutProxy(t *testing.T) {
 	}
 }
 
-// A speaker that starts again where no proxy is ready adopts what it had; not while a host is expected and not heard.
+// A speaker restarts while all proxies are dead. It adopts its address only if it hears from the other host, because otherwise that
+// host might be able to serve.
 func TestRestartWithoutProxy(t *testing.T) {
 	for _, heard := range []bool{true, false} {
 		want := 0
@@ -688,6 +698,7 @@ func TestRestartWithoutProxy(t *testing.T) {
 	}
 }
 
+// The owner's speaker is paused until its address has expired. The other host takes over, and keeps the VIP when the speaker resumes.
 func TestSleep(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10", noPreempt))
 	old := w.owner()
@@ -708,14 +719,14 @@ func TestSleep(t *testing.T) {
 	w.quietAfter(time.Second, time.Minute)
 }
 
-// quietAfter lets things settle first.
+// wantStableAfter lets the group settle for the time wait, and then calls wantStable(d).
 func (w *world) quietAfter(first, d time.Duration) {
 	w.t.Helper()
 	w.run(first)
 	w.quiet(d)
 }
 
-// A short sleep changes nothing: the kernel still has the address, and nobody else took it.
+// During a short pause of the speaker, the kernel still has the address and responds to probes, so the VIP stays.
 func TestNap(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10"))
 	old := w.owner()
@@ -754,7 +765,7 @@ func TestForeignMachine(t *testing.T) {
 	w.until("owned", 7*time.Second, w.oneOwnerEach)
 }
 
-// A forged announcement is answered, and moves nothing.
+// The owner responds to a forged ARP announcement with its own announcement, and keeps the VIP.
 func TestForgedAnnouncements(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10"))
 	old := w.owner()
@@ -770,7 +781,7 @@ func TestForgedAnnouncements(t *testing.T) {
 	if u.conflicts != 100 || text(u.rival) != "aa:00:00:00:00:01" {
 		t.Errorf("%d conflicts with %s", u.conflicts, u.rival)
 	}
-	// Nor do those that carry the address of a living member, or of one that is silent and does not answer.
+	// The VIP also stays if the forgeries use the MAC address of the other host, whether that host is running or not.
 	other := w.other(old)
 	for range 20 {
 		old.hear(Conflict{u.Addresses[0].IP, other.hardware})
@@ -786,7 +797,7 @@ func TestForgedAnnouncements(t *testing.T) {
 	w.noGap()
 }
 
-// Both probes of a host that hears nothing were lost: two owners on one L2. One of them lets go.
+// A partition creates two owners. Then ARP works again, but heartbeats stay blocked. One owner must give way through ARP alone.
 func TestSplitOnOneLink(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		w := settled(t, 2, vip("192.0.2.10"))
@@ -799,13 +810,13 @@ func TestSplitOnOneLink(t *testing.T) {
 		t.Logf("after %s", took)
 		w.quiet(30 * time.Second)
 		w.noGap()
-		// The hold-down ends when the rival falls silent.
+		// The host that gave way takes the VIP again as soon as the winner stops responding.
 		w.owner().powerOff()
 		w.until("the other one", 400*time.Millisecond, func() bool { return len(w.owners(w.vips[0])) == 1 })
 	}
 }
 
-// One host does not hear the other, and both own the VIP.
+// A partition creates two owners, and afterwards heartbeats flow in only one direction. One owner must still give way.
 func TestDeafRival(t *testing.T) {
 	for _, deaf := range []int{0, 1} {
 		w := settled(t, 2, vip("192.0.2.10"))
@@ -833,7 +844,7 @@ func TestSpreadAndPinned(t *testing.T) {
 	if count["edge1"] < 5 || count["edge2"] < 5 {
 		t.Errorf("20 VIPs are spread as %v", count)
 	}
-	// A host that dies moves only its own; when it is back, only those move again.
+	// When a host dies, only its own VIPs move. When it returns, only those VIPs move back.
 	before := w.transitions
 	w.hosts[0].powerOff()
 	w.until("all owned", time.Second, w.oneOwnerEach)
@@ -849,6 +860,7 @@ func TestSpreadAndPinned(t *testing.T) {
 		t.Errorf("%d transitions, want %d", got, want)
 	}
 
+	// With alternating priorities, each VIP goes to the host that has the higher priority for it.
 	pinned := []VIP{vip("192.0.2.1"), vip("192.0.2.2"), vip("192.0.2.3"), vip("192.0.2.4")}
 	w = newWorld(t, 1, 2, pinned...)
 	for i, h := range w.hosts {
@@ -886,7 +898,7 @@ func TestKernelRefuses(t *testing.T) {
 	best.refuse = nil
 	w.until("moved back", time.Minute, w.ownedBy(best))
 	w.noGap()
-	// The owner's kernel refuses to refresh: what it still holds goes on for its lifetime.
+	// If the owner's kernel refuses to refresh the address, the owner serves until it expires, and then the other host takes over.
 	best.refuse = errors.New("no buffer space available")
 	w.until("another owner", 4*time.Second, w.ownedBy(other))
 	if gap := w.gaps["192.0.2.10"]; gap > 100*time.Millisecond {
@@ -925,7 +937,7 @@ func TestInterfaceGone(t *testing.T) {
 	w.until("back", time.Second, w.ownedBy(h))
 }
 
-// A host with another configuration is a candidate only for what it has.
+// A host is a candidate only for the VIPs in its own configuration.
 func TestDifferentConfigurations(t *testing.T) {
 	w := newWorld(t, 1, 2, vip("192.0.2.10"), vip("192.0.2.11"))
 	w.hosts[0].start()

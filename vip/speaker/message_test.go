@@ -12,6 +12,8 @@ import (
 	"headgate/vip/served"
 )
 
+// drawMessage generates a random message. A message is the state that a host sends with its heartbeats: its health, one entry per
+// virtual IP (VIP), and requests to move VIPs.
 func drawMessage(t *rapid.T) *message {
 	m := &message{
 		Boot: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
@@ -57,6 +59,7 @@ func TestMessageRoundTrip(t *testing.T) {
 		if diff := cmp.Diff(m, got, cmp.AllowUnexported(entry{})); diff != "" {
 			t.Fatal(diff)
 		}
+		// Every truncated message must be rejected.
 		for n := range text {
 			if _, err := decode(text[:n]); !errors.Is(err, errMessage) {
 				t.Fatalf("%d of %d bytes: %v", n, len(text), err)
@@ -65,10 +68,10 @@ func TestMessageRoundTrip(t *testing.T) {
 	})
 }
 
-// The largest message that can be: all VIPs, all terms at their end.
+// The largest possible message has full lists, and the maximum value in every variable-length number.
 func TestLargestMessageFits(t *testing.T) {
 	m := &message{Boot: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
-	m.Serves.Scope = 1
+	m.Serves.Scope = 1 // a non-zero summary adds records to the message
 	for range maxHardware {
 		m.Hardware = append(m.Hardware, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}
@@ -90,7 +93,8 @@ func TestOtherVersion(t *testing.T) {
 	}
 }
 
-// An offer to more hosts than a message can name is left out, never given to another one.
+// A message can offer VIPs to at most maxSuccessors different hosts. Further offers must be dropped, and not decoded as offers to the
+// wrong host.
 func TestTooManySuccessors(t *testing.T) {
 	m := &message{}
 	for i := range maxSuccessors + 3 {
@@ -125,6 +129,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
+// The configuration summary (Serves) and the health grade (Level and Facts) are both encoded as extra records. Release 0.4 knows no
+// summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{Graded: true, Level: 2, Facts: 8}
 	sent.Serves = served.Summary{Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2}

@@ -8,8 +8,11 @@ import (
 	"headgate/vip/election"
 )
 
+// Host a watches the virtual IP "web" move between the hosts b, c and itself. The history must infer the reason for each move from
+// successive status snapshots.
 func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	var history owners
+	// observe passes in a snapshot with the given time, owner ("" for none) and status of host b.
 	look := func(second int, owner election.Host, b MemberStatus) Status {
 		b.Host = "b"
 		s := Status{
@@ -26,6 +29,7 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	look(4, "", MemberStatus{Reason: "no heartbeat"})
 	look(5, "a", well)
 	s := look(6, "a", well)
+	// Many more moves must neither exceed the limit of the history nor change the snapshot above.
 	for i := range 2 * keptOwnerChanges {
 		if n := len(look(7+i, []election.Host{"b", "c"}[i%2], well).OwnerChanges); n > keptOwnerChanges {
 			t.Fatalf("%d changes are kept", n)
@@ -35,6 +39,7 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	for _, c := range s.OwnerChanges {
 		got += fmt.Sprintf("%s>%s %s (%s); ", c.From, c.To, c.Reason, c.Detail)
 	}
+	// Each change is written as "from>to reason (detail)".
 	const want = ">b started (); b>c handed-over (b is drained); c>b handed-over (b has the higher priority); b> owner-silent (no heartbeat); >a adopted (); "
 	if got != want || s.VIPs[0].OwnerSince.Unix() != 5 {
 		t.Errorf("since %d: %s", s.VIPs[0].OwnerSince.Unix(), got)

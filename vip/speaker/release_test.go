@@ -9,7 +9,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// statesOfRelease04 returns what release 0.4 has encoded for the samples, by label. Together they set every field.
+// statesOfRelease04 returns the messages that release 0.4 encoded to produce testdata/0.4/states.txt, by their label there. A message
+// is the state that a host sends with its heartbeats. Together, the samples set every field of that release.
 func statesOfRelease04() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{
@@ -30,6 +31,7 @@ func statesOfRelease04() map[string]*message {
 	}
 }
 
+// Hosts with different releases exchange these messages during a rolling upgrade, so the encoding must stay that of release 0.4.
 func TestStatesOfRelease04(t *testing.T) {
 	for label, want := range statesOfRelease04() {
 		sample := samples.Messages(t, "testdata/0.4/states.txt", label)[0]

@@ -8,7 +8,10 @@ import (
 	"headgate/vip/election"
 )
 
-// moveTo moves the first VIP.
+// After a virtual IP (VIP) is handed over, the old owner drains its open connections. All hosts that may hold connections (the holders)
+// form a ring, along which they forward each other's packets. These tests simulate three hosts, and check each host's list of holders.
+
+// moveTo moves the first VIP to h, and waits until h owns it.
 func (w *world) moveTo(h *simHost) {
 	w.t.Helper()
 	owner := w.owner()
@@ -19,7 +22,7 @@ func (w *world) moveTo(h *simHost) {
 	w.until("moved", time.Second, w.ownedBy(h))
 }
 
-// tells checks what the host was told of the others: the owner, and those that gave the VIP away.
+// seesHolders returns the condition that h lists exactly the given owner and draining hosts as holders, apart from h itself.
 func (w *world) tells(h, owner *simHost, gave ...*simHost) func() bool {
 	var want []Holder
 	for _, o := range w.hosts {
@@ -30,7 +33,7 @@ func (w *world) tells(h, owner *simHost, gave ...*simHost) func() bool {
 	return func() bool { return slices.Equal(h.shared[w.vips[0].Name], want) }
 }
 
-// Every host knows who else may hold connections, wherever the VIP was before.
+// After each move, the new owner and all draining hosts must know each other.
 func TestWhoHoldsConnections(t *testing.T) {
 	w := settled(t, 3, vip("192.0.2.10", noPreempt))
 	a := w.owner()
@@ -44,41 +47,43 @@ func TestWhoHoldsConnections(t *testing.T) {
 	} {
 		w.moveTo(step.to)
 		for _, h := range append(step.gave, step.to) {
-			w.until(string(h.name)+" is told", soon, w.tells(h, step.to, step.gave...))
+			w.until(string(h.name)+" knows the holders", soon, w.tells(h, step.to, step.gave...))
 		}
 	}
-	// A new process of a host that gave it away is no moment without its connections.
+	// A draining host must stay in the list while its VIP process restarts, because its connections survive that.
 	a.kill()
 	a.start()
 	for range 1000 {
 		w.run(time.Millisecond)
 		if len(c.shared[w.vips[0].Name]) != 2 {
-			w.fail("%s was told %v during a restart", c.name, c.shared)
+			w.fail("%s had the holders %v during a restart", c.name, c.shared)
 		}
 	}
-	// One that is gone holds none.
+	// A host that is powered off is dropped after a grace period. The last draining host is dropped when its draining time ends.
 	a.powerOff()
 	w.until("a dead host is left out", silentHolds+time.Second, w.tells(c, c, b))
 	w.until("connections end", w.keepFlows+soon, w.tells(c, c))
 }
 
-// A speaker that stops hands its VIPs over and is gone, and nobody hears its last word.
+// A stopping host hands its VIP over, but its last message, which says that it is draining, is lost. The new owner must still list it
+// as draining.
 func TestTheLastWordIsLost(t *testing.T) {
 	w := settled(t, 3, vip("192.0.2.10", noPreempt))
 	old := w.owner()
 	old.machine.stop(old.clock())
 	old.step()
 	w.until("another host takes it", time.Second, func() bool { return len(w.holders(w.vips[0])) > 1 })
-	w.loss = 1
+	w.loss = 1 // drop all packets
 	w.until("the old one has stopped", time.Second, func() bool { return old.machine == nil })
 	w.loss = 0
 	w.run(100 * time.Millisecond)
 	if got := w.owner().shared[w.vips[0].Name]; len(got) != 1 || got[0].Host != old.name || got[0].Owner {
-		w.fail("%s was told %v", w.owner().name, got)
+		w.fail("%s has the holders %v", w.owner().name, got)
 	}
 }
 
-// While there is a host of an older version there is no ring. Once it is upgraded it takes part at once, with what it had.
+// There is no ring (the lists are nil) while one host runs a release without ring support. Once that host is upgraded, it joins the
+// ring with the connections that it was already draining.
 func TestAnOlderVersion(t *testing.T) {
 	w := newWorld(t, 1, 3, vip("192.0.2.10", noPreempt))
 	a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
@@ -96,17 +101,17 @@ func TestAnOlderVersion(t *testing.T) {
 	name := w.vips[0].Name
 	none := func() bool { return b.shared[name] == nil && c.shared[name] == nil }
 	if !none() {
-		w.fail("told %v and %v", b.shared, c.shared)
+		w.fail("got the holders %v and %v, want no ring", b.shared, c.shared)
 	}
 	a.kill()
 	w.run(100 * time.Millisecond)
 	a.older = false
 	a.start()
-	w.until("there is a circle", 2*time.Second, func() bool { return !none() })
-	w.until("of all", 10*time.Millisecond, func() bool { return w.tells(c, c, a, b)() && w.tells(b, c, a)() })
+	w.until("there is a ring", 2*time.Second, func() bool { return !none() })
+	w.until("the ring includes all hosts", 10*time.Millisecond, func() bool { return w.tells(c, c, a, b)() && w.tells(b, c, a)() })
 }
 
-// Wherever a packet begins it passes all hosts that may know it, and those that may be gone last.
+// The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.
 func TestNext(t *testing.T) {
 	ring := []Holder{{Host: "a"}, {Host: "b", Ended: true}, {Host: "c"}, {Host: "d"}}
 	for _, begin := range ring {
@@ -119,7 +124,7 @@ func TestNext(t *testing.T) {
 			at = Next(at, others)
 			path = append(path, at)
 			if at == "b" {
-				break // it sends on to whom it knew last
+				break // b no longer runs Next, and keeps forwarding to its last known successor
 			}
 		}
 		want := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}[begin.Host]

@@ -15,9 +15,13 @@ import (
 	"headgate/vip/grade"
 )
 
-// How many schedules the simulation tries; HEADGATE_TEST_SCHEDULES asks for another number.
+// These tests inject random faults into a simulated group of hosts that share virtual IPs (VIPs). A schedule is one seeded sequence of
+// faults. The simulation itself continuously checks that two hosts which can reach each other do not own the same VIP for long.
+
+// defaultSchedules is the number of schedules per test. HEADGATE_TEST_SCHEDULES overrides it.
 const schedules = 30
 
+// seedRange returns the first seed and the number of schedules to run.
 func seeds(t *testing.T) (first, n uint64) {
 	t.Helper()
 	n = schedules
@@ -33,7 +37,8 @@ func seeds(t *testing.T) (first, n uint64) {
 	return seed.Of(t), n
 }
 
-// fault is something that may happen to the world.
+// fault is an event that a test can inject: a failure, a repair or a command. It affects the host h. Events that involve a second
+// host, such as a partition, also use other.
 type fault struct {
 	name string
 	do   func(w *world, h, other *simHost)
@@ -44,8 +49,8 @@ func faults() []fault {
 		return func(_ *world, h, _ *simHost) { f(h) }
 	}
 	return []fault{
-		{"kill", at(func(h *simHost) { h.kill() })},
-		{"kill both", at(func(h *simHost) { h.kill(); h.proxy = false })},
+		{"kill", at(func(h *simHost) { h.kill() })},                       // kills only the VIP process
+		{"kill both", at(func(h *simHost) { h.kill(); h.proxy = false })}, // kills the VIP process and the proxy
 		{"kill and start", func(w *world, h, _ *simHost) {
 			h.kill()
 			w.after(w.between(0, 3*time.Second), h.start)
@@ -74,12 +79,12 @@ func faults() []fault {
 				w.after(time.Duration(i)*w.between(20*time.Millisecond, 300*time.Millisecond), func() { h.link(i%2 == 1) })
 			}
 		}},
-		{"sleep", func(w *world, h, _ *simHost) {
+		{"sleep", func(w *world, h, _ *simHost) { // pauses the VIP process
 			begin := w.now
 			h.sleep()
 			w.after(w.between(10*time.Millisecond, 5*time.Second), func() { h.wakeUp(begin) })
 		}},
-		{"vanish", func(w *world, h, _ *simHost) {
+		{"vanish", func(w *world, h, _ *simHost) { // freezes the whole host
 			if h.vanished {
 				return
 			}
@@ -87,6 +92,7 @@ func faults() []fault {
 			h.vanish()
 			w.after(w.between(10*time.Millisecond, 5*time.Second), func() { h.wakeUp(begin) })
 		}},
+		// The first two cuts block only heartbeats. The next two block all traffic, including ARP.
 		{"cut sessions", func(_ *world, h, o *simHost) { h.sessionTo[o.index], o.sessionTo[h.index] = false, false }},
 		{"cut one way", func(_ *world, h, o *simHost) { h.sessionTo[o.index] = false }},
 		{"cut all", func(_ *world, h, o *simHost) { h.l2To[o.index], o.l2To[h.index] = false, false }},
@@ -137,6 +143,7 @@ func (h *simHost) link(up bool) {
 	h.command(func(m *machine) { m.kernelChanged() })
 }
 
+// command calls do on the host's state machine, as an event of its current process.
 func (h *simHost) command(do func(m *machine)) { h.give(h.boot, do) }
 
 func (w *world) heal() {
@@ -167,21 +174,22 @@ func (w *world) repair() {
 	}
 }
 
-// atPeace checks what must be true once nothing was wrong for a while: one owner each, which is the elected one, the
-// kernels hold nothing else, and nothing changes any more.
+// wantRecovery repairs all faults, and checks that the group converges and then stays stable.
 func (w *world) atPeace() {
 	w.t.Helper()
 	w.repair()
 	w.run(4 * time.Second)
-	w.repair() // a host may have been in the middle of its stop
-	w.until("peace", time.Minute+maxRecovery, w.peaceful)
+	w.repair() // a host that was still stopping must be started again
+	w.until("the group converges", time.Minute+maxRecovery, w.peaceful)
 	w.run(time.Second)
 	w.quiet(5 * time.Second)
 	if !w.peaceful() {
-		w.fail("the peace did not last")
+		w.fail("the group did not stay converged")
 	}
 }
 
+// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the winner of the election,
+// unless preemption is off or the administrator has moved the VIP.
 func (w *world) peaceful() bool {
 	for _, v := range w.vips {
 		owners := w.owners(v)
@@ -202,8 +210,7 @@ func (w *world) peaceful() bool {
 	return true
 }
 
-// TestRandomSchedules: whatever happens, two hosts that reach each other never own a VIP both for longer than the bound, and
-// once nothing is wrong any more every VIP has its one owner.
+// TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
 	first, n := seeds(t)
 	longest := map[string]time.Duration{}
@@ -237,8 +244,8 @@ func TestRandomSchedules(t *testing.T) {
 	t.Logf("%d schedules; two owners at most for %v", n, longest)
 }
 
-// TestAlwaysAnOwner: whatever happens to the proxies, and however often speakers are killed and started, a VIP that had
-// an owner once is never without one while hosts live that hear each other.
+// TestAlwaysAnOwner injects only proxy failures and restarts of VIP processes, while hosts and network stay healthy. Each VIP must be
+// configured on some host at all times.
 func TestAlwaysAnOwner(t *testing.T) {
 	first, n := seeds(t)
 	for seed := first; seed < first+n; seed++ {
@@ -287,6 +294,7 @@ func (w *world) allHeld() {
 	}
 }
 
+// randomSimulation creates two to four hosts with one or three VIPs. About a quarter of the hosts run an older release.
 func randomWorld(t *testing.T, seed uint64) *world {
 	r := rand.New(rand.NewPCG(seed, 1))
 	options := [][]func(*VIP){nil, {noPreempt}, {preemptAfter(time.Second)}}
@@ -302,8 +310,8 @@ func randomWorld(t *testing.T, seed uint64) *world {
 	return w
 }
 
-// TestEveryPairOfFaults tries each fault after each other one: at the owner or at another host, at once or later. One of
-// the variants is tried of every third pair, or all of all pairs when HEADGATE_TEST_SCHEDULES asks for more than usual.
+// TestEveryPairOfFaults injects ordered pairs of faults, each in eight variants (see runFaultPair). To save time, it normally runs one
+// variant of every third pair. If HEADGATE_TEST_SCHEDULES is set, it runs all of them.
 func TestEveryPairOfFaults(t *testing.T) {
 	const variants = 8
 	for i, a := range faults() {
@@ -319,6 +327,8 @@ func TestEveryPairOfFaults(t *testing.T) {
 	}
 }
 
+// runFaultPair injects a and then b. The lowest three bits of the seed select the variant: two or three hosts, whether a hits the
+// owner or a backup, and a short or long delay before b.
 func pairOfFaults(t *testing.T, seed uint64, a, b fault) {
 	t.Helper()
 	w := newWorld(t, seed, 2+int(seed%2), vip("192.0.2.10"))

@@ -14,7 +14,8 @@ import (
 	"headgate/vip/election"
 )
 
-// pair is two hosts whose speakers run as they do in production, with channels for a network.
+// testHost runs a real Speaker, the component that decides which host owns a virtual IP (VIP). It is also the Speaker's fake Kernel,
+// Wire (ARP) and Publisher, and sends messages to its peer through a channel.
 type runner struct {
 	*Speaker
 	name       election.Host
@@ -51,12 +52,14 @@ func (r *runner) Held() ([]Address, error) {
 	return r.held, nil
 }
 
+// Link derives a unique six-byte MAC address from the last character of the host's name.
 func (r *runner) Link(string) (Link, error) {
 	return Link{Up: true, HardwareAddr: net.HardwareAddr("12345" + r.name[len(r.name)-1:])}, nil
 }
 func (r *runner) Announce(Address) error { return nil }
 func (r *runner) Watch([]Address)        {}
 
+// Probe gets a response if the peer has the VIP, and otherwise times out like a real ARP probe.
 func (r *runner) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
 	if held, _ := r.member.Held(); len(held) > 0 {
 		return net.HardwareAddr("12345" + r.member.name[len(r.member.name)-1:]), true, nil
@@ -96,10 +99,11 @@ func pairOfRunners(t *testing.T) (*runner, *runner) {
 
 func (r *runner) owns() bool { return r.Status().VIPs[0].State == Active }
 
+// TestRun takes two hosts through an election, a manual move, a shutdown and a release, with the fake clock of synctest.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pairOfRunners(t)
-		time.Sleep(45 * time.Millisecond) // of the bubble: 40 ms of probing and nothing else
+		time.Sleep(45 * time.Millisecond) // the election needs only the 40 ms of one probe
 		if a.owns() == b.owns() {
 			t.Fatalf("owners: %t and %t", a.owns(), b.owns())
 		}
@@ -110,20 +114,20 @@ func TestRun(t *testing.T) {
 		if err := owner.Move(t.Context(), "192.0.2.10", other.name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Millisecond) // of the bubble
+		time.Sleep(time.Millisecond) // lets the hosts exchange their messages
 		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Manual {
 			t.Errorf("not moved: %+v", other.Status().VIPs[0])
 		}
 		if err := owner.Drain(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		other.cancel() // the only one that is not draining stops
+		other.cancel() // the VIP must go back to the first owner, although that host is draining
 		if err := <-other.ended; err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if held, _ := other.Held(); len(held) != 0 || !owner.owns() {
-			t.Errorf("after the stop the stopped one holds %v, the other owns: %t", held, owner.owns())
+			t.Errorf("the stopped host holds %v, and the remaining host owns the VIP: %t", held, owner.owns())
 		}
 		if err := other.Drain(t.Context()); !errors.Is(err, errEnded) {
 			t.Errorf("a command after the end: %v", err)

@@ -11,10 +11,14 @@ import (
 	"headgate/vip/served"
 )
 
-// The rules are numbered as in docs/operations/host-health.md.
+// These tests check that a virtual IP (VIP) moves to the edge host that serves the best version of the Kubernetes cluster's objects
+// (its "state"), and does not move without need. A site is a simulated cluster with its edge hosts, and run(n) advances it by n
+// seconds. Each site runs two elections with the same inputs: mainGroup moves the VIP by health, and controlGroup does not.
+//
+// The rule numbers refer to docs/operations/host-health.md.
 
-// servesWorseThan judges by the truth, not by what the hosts report. A change counts once the other host has had it for longer than lag.
-// Hosts of release 0.4 do not say what they serve, so no rule can cover them.
+// servesWorseThan compares what two hosts really serve, not what they report. A missed change counts once the other host has had it
+// for longer than lag. Hosts of release 0.4 are exempt, because they do not report their state.
 func (e *edge) servesWorseThan(other *edge, lag time.Duration) bool {
 	switch {
 	case e.old || other.old:
@@ -22,7 +26,7 @@ func (e *edge) servesWorseThan(other *edge, lag time.Duration) bool {
 	case e.wrong || other.wrong:
 		return !other.wrong
 	case other.has(grade.Network) && !e.has(grade.Network) && e.probesNodes():
-		return false // an old state is better than no pods
+		return false // an outdated state is better than being unable to reach the pods
 	}
 	return e.version < other.version && e.s.now.Sub(other.appliedAt[e.version+1]) > lag
 }
@@ -31,7 +35,8 @@ func (e *edge) has(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact)
 
 func (e *edge) probesNodes() bool { return !e.has(grade.DaemonLost) && !e.has(grade.Starting) }
 
-// checkMove checks rules 1, 4 and 5 whenever a host takes or leaves the VIP while another one serves it.
+// checkMove is called whenever the host takes or leaves the VIP. It checks that traffic never moves to a host that serves worse,
+// unless the better host is being drained (rules 1, 4 and 5).
 func (e *edge) checkMove(t Transition) {
 	const usualLag = 2 * time.Second
 	s := e.s
@@ -49,7 +54,8 @@ func (e *edge) checkMove(t Transition) {
 	}
 }
 
-// checkRest checks the group after a quiet period: against the twin group that does nothing, and against every host (rules 3 to 6).
+// checkSettled checks the group after it has had time to settle. A host that serves the VIP must not be worse than the hosts that the
+// control group has chosen, nor than any other running host (rules 3 to 6).
 func (s *site) checkRest() {
 	if n := len(s.serving(byGrade)); n == 0 || n > 1 && s.vip.Mode != ByAll {
 		s.fail("%d hosts serve", n)
@@ -83,7 +89,8 @@ func onAll(do func(e *edge)) func(*edge) {
 	}
 }
 
-// afterReboot spares the last host that serves the right cluster. If all hosts are wrong, there is nothing to compare with.
+// afterReboot returns a fault that reboots a host and lets do misconfigure it. The fault is skipped for the last correctly configured
+// host, because a misconfiguration is only detected by comparison with such a host.
 func afterReboot(do func(e *edge)) func(*edge) {
 	return func(e *edge) {
 		isRight := func(other *edge) bool { return other != e && !other.off && !other.old && !other.wrong }
@@ -97,7 +104,7 @@ func afterReboot(do func(e *edge)) func(*edge) {
 	}
 }
 
-// die checks rule 6: a host that serves no worse than any other takes over at once. The last host stays alive.
+// die powers the host off, and checks that another host takes over within a second (rule 6). It does nothing to the last running host.
 func (e *edge) die() {
 	s := e.s
 	if e.off || !slices.ContainsFunc(s.edges, func(other *edge) bool { return other != e && !other.off }) {
@@ -118,6 +125,8 @@ func (e *edge) repair() {
 	}
 }
 
+// In these faults, "the source" is the cluster's API server, and a "push" is an update of the proxy's configuration. "Shares" are the
+// weights that split traffic between clusters.
 var stateFaults = []stateFault{
 	{"loses the source", func(e *edge) { e.noSource = true }},
 	{"the API server fails", onAll(func(e *edge) { e.noSource = true })},
@@ -161,6 +170,7 @@ func TestRandomStates(t *testing.T) {
 	}
 }
 
+// runRandomStates derives the mode, preemption and the number of hosts from the lowest three bits of the seed.
 func runRandomStates(t *testing.T, seed uint64) {
 	v := vip("192.0.2.10", by([]Mode{ByARP, ByAll}[seed%2]))
 	v.NoPreempt = seed/2%2 == 0
@@ -178,6 +188,7 @@ func runRandomStates(t *testing.T, seed uint64) {
 	}
 }
 
+// causeFault injects a random fault, and then runs for up to 8 s while the cluster changes at a random rate.
 func (s *site) causeFault() {
 	f, e := stateFaults[s.rand.IntN(len(stateFaults))], s.edges[s.rand.IntN(len(s.edges))]
 	s.note(e.name, f.name)
@@ -191,7 +202,7 @@ func (s *site) causeFault() {
 	}
 }
 
-// inEachSite passes a pair whose first host has the higher priority.
+// inEachSite runs the test for ARP, BGP and ECMP, each time with two hosts. The first host has the higher priority.
 func inEachSite(t *testing.T, test func(s *site, first, second *edge)) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		s := newSite(t, 1, 2, v).start()
@@ -224,6 +235,7 @@ func TestSlowAPIServerMovesNothing(t *testing.T) {
 	})
 }
 
+// A fault that both hosts share moves nothing. If only the owner loses the API server, but misses no change, it hands over after 120 s.
 func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edge) {
 		first.noStandby, second.noStandby = true, true
@@ -273,6 +285,7 @@ func TestUniformlyLateWatchHandsOver(t *testing.T) {
 	})
 }
 
+// Restoring etcd from a backup brings back old objects. The host that has read them after the restore has the newer state.
 func TestRestoredEtcdIsTheNewerState(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edge) {
 		s.change()
@@ -292,7 +305,7 @@ func TestDrainOverridesAWrongCluster(t *testing.T) {
 		s.run(10)
 		first.machines[byGrade].draining = true
 		s.run(30)
-		s.expect(second.serves() && !first.serves(), "the drained host is empty")
+		s.expect(second.serves() && !first.serves(), "the drained host has handed over, even to a host with the wrong cluster")
 	})
 }
 
@@ -310,10 +323,11 @@ func TestRollingUpgradeMovesNothing(t *testing.T) {
 	})
 }
 
-// This test uses the simulation with a network, so the summaries pass through the heartbeats.
+// Both hosts are stale, but one has a newer state. After any fault, the VIP must return to that host. This test uses the simulation
+// with a network, so that the summaries of the states travel in heartbeats.
 func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 	for _, f := range faults() {
-		if f.name == "move" { // a command overrides the state
+		if f.name == "move" { // a manual move takes precedence over the comparison of states
 			continue
 		}
 		w := gradedGroup(t, 2, vip("192.0.2.10"))

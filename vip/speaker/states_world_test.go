@@ -1,7 +1,9 @@
 package speaker
 
-// This simulation knows which state each host serves. It runs the real served.Tracker and the real decisions of the machine, but has a
-// perfect network and coarse steps, so that it can cover minutes. world_test.go simulates the network and the kernel instead.
+// This file simulates edge hosts that read a changing Kubernetes cluster and share a virtual IP (VIP). It tracks which version of the
+// cluster each host serves, so that tests can check that the VIP goes to the best host. It runs the real served.Tracker, which
+// compares the hosts' versions, and the real VIP state machine. To cover minutes quickly, it has a perfect network and steps of one
+// second. world_test.go simulates the network and the kernel instead.
 
 import (
 	"fmt"
@@ -17,10 +19,10 @@ import (
 	"headgate/vip/served"
 )
 
-// Each host has two machines with the same inputs. The second belongs to a twin group that has vip.moveByGrade turned off.
+// Each host runs two state machines with the same inputs, which take part in separate elections. These are their indexes.
 const (
-	byGrade = iota
-	twin
+	byGrade = iota // moves the VIP to healthier hosts
+	twin           // has those moves turned off (vip.moveByGrade), as a baseline
 )
 
 // site is a cluster and its edge hosts.
@@ -32,41 +34,50 @@ type site struct {
 	vip      VIP
 	edges    []*edge
 	versions []clusterVersion
-	moves    int // how often a host of the first group has taken or left the VIP
+	moves    int // how often a host of mainGroup has taken or left the VIP
 	trace    []string
 }
 
 type clusterVersion struct {
-	sums *served.Sums
+	sums *served.Sums // checksums of the cluster's objects
 	at   time.Time
 }
 
 // edgeFaults are the faults that a host has at the moment.
 type edgeFaults struct {
-	noSource, slowReadyz, noStandby bool
-	stalledWatch, stalledLists      bool
-	lateBy                          time.Duration // of each event of its watches
-	failingPush, slowBuild          bool
-	noFiles, fullDisk, lostNodes    bool
-	otherCluster, oldShares, empty  bool
+	noSource     bool          // the API server is unreachable
+	slowReadyz   bool          // the API server's readiness check times out, but watches work
+	noStandby    bool          // a second cluster is unreachable
+	stalledWatch bool          // watches deliver no events
+	stalledLists bool          // list requests do not finish
+	lateBy       time.Duration // the delay of each watch event
+	failingPush  bool          // the proxy cannot be updated
+	slowBuild    bool          // the daemon is busy computing the proxy's configuration
+	noFiles      bool          // installed files are missing
+	fullDisk     bool
+	lostNodes    bool // most nodes of the cluster are unreachable
+	otherCluster bool // the host reads the wrong cluster
+	oldShares    bool // the host splits traffic between clusters with outdated weights
+	empty        bool // the host has no routes
 }
 
+// edgeHost is a simulated host. Its daemon reads the cluster and configures its proxy.
 type edge struct {
 	edgeFaults
 	s        *site
 	name     string
 	priority uint8
-	old      bool // it runs release 0.4, which sends no summary
+	old      bool // release 0.4 does not report which version it serves
 	off      bool
-	stopped  time.Time // since when its daemon is stopped
+	stopped  time.Time // zero while the daemon runs
 
-	version   int         // the index of the state in its proxy
+	version   int         // the index in site.versions of the version that the proxy serves
 	appliedAt []time.Time // by version
 	wrong     bool        // its proxy serves another cluster, outdated shares or no routes
 	state     *served.State
-	listed    time.Time
+	listed    time.Time // the start of the last completed listing of the cluster
 	listing   time.Time // the start of a listing that has not finished
-	listings  int
+	listings  int       // how often the tracker has asked for a new listing
 	tracker   *served.Tracker
 	sent      served.Report
 	fitness   Fitness
@@ -141,9 +152,9 @@ func (s *site) step(d time.Duration) {
 	s.elect(twin)
 }
 
-// elect lets the machines of one group decide until they are at rest, within one second.
+// elect runs the state machines of one group until they have settled, for at most four rounds within the current second.
 func (s *site) elect(group int) {
-	for news := true; news; { // like the start-up wait, this lets a host hear the others before it decides
+	for news := true; news; { // first, every host publishes its health, so that no host decides on outdated information
 		news = false
 		for _, e := range s.edges {
 			if !e.off && e.takeFitness(group) {
@@ -164,7 +175,7 @@ func (s *site) elect(group int) {
 	}
 }
 
-// takeFitness reports whether the machine has something new to publish.
+// updateHealth passes the host's health to its state machine, and reports whether the machine has something new to publish.
 func (e *edge) takeFitness(group int) bool {
 	m, last := e.machines[group], e.published[group]
 	newGrade := !m.grade.Equal(e.fitness.Assessment)
@@ -180,7 +191,7 @@ func (e *edge) takeFitness(group int) bool {
 	return newGrade || last == nil || last.Serves != m.serves || last.HoldsBack != m.holdsBack(e.s.now) || last.Draining != m.draining
 }
 
-// decide reports whether a move is under way.
+// decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
 func (e *edge) decide(group int, now time.Time) bool {
 	m := e.machines[group]
 	u := m.vipStates[0]
@@ -192,6 +203,7 @@ func (e *edge) decide(group int, now time.Time) bool {
 	return claim != m.claim(u) || offered != u.offer.to || !u.bgp.leaving.IsZero() || !u.freeSince.IsZero()
 }
 
+// publish delivers the host's message to all other running hosts.
 func (e *edge) publish(group int, now time.Time) {
 	e.published[group] = e.machines[group].message(now)
 	for _, other := range e.s.edges {
@@ -255,6 +267,7 @@ func (e *edge) startDaemon() {
 	e.s.updateMembers()
 }
 
+// updateMembers tells each tracker which hosts are running, and makes all hosts send their reports and messages again.
 func (s *site) updateMembers() {
 	for _, e := range s.edges {
 		var alive []string
@@ -271,6 +284,7 @@ func (s *site) updateMembers() {
 	}
 }
 
+// readCluster simulates one second of the daemon's lists and watches, and passes the result to the tracker.
 func (e *edge) readCluster() {
 	s := e.s
 	switch {
@@ -314,6 +328,7 @@ func (e *edge) apply(version int) {
 	}
 }
 
+// exchangeReports swaps tracker reports with the other daemons, if this host's report has changed.
 func (e *edge) exchange() {
 	if !e.hasDaemon() || e.old || e.sent == e.tracker.Report() {
 		return
@@ -329,7 +344,7 @@ func (e *edge) exchange() {
 	e.tracker.SkipCheck()
 }
 
-// assess does the work of the daemon's status, and of the grader in the VIP process.
+// assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would.
 func (e *edge) assess() {
 	now := e.s.now
 	if !e.hasDaemon() {
