@@ -17,6 +17,10 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// describe formats a host's addresses, and then one line for each network and route. "-" is an unset address.
+//
+//	network {PREFIX INTERFACE SOURCE DOWN}
+//	route {DESTINATION GATEWAY INTERFACE SOURCE PROTOCOL METRIC DISCARDS}
 func describe(h reach.Host) string {
 	text := fmt.Sprintln(h.Addresses)
 	for _, n := range h.Networks {
@@ -31,6 +35,8 @@ func describe(h reach.Host) string {
 	return strings.ReplaceAll(text, "invalid IP", "-")
 }
 
+// The Watcher must follow changes in a network namespace. It omits virtual IPs (vips) and networks that only they provide, headgate's
+// own routes (proto 171), and routes in other tables.
 func TestWatcher(t *testing.T) {
 	lan, host := netns.NewLAN(t), netns.New(t)
 	lan.Join(t, host, "eth0")

@@ -10,17 +10,18 @@ import (
 	"headgate/gateway/reach"
 )
 
-// Watcher keeps a current reach.Host.
+// Watcher keeps an up-to-date description of this host's addresses, networks and routes, by following netlink events.
 type Watcher struct {
 	reader  *Reader
 	events  *Events
 	changed func()
 	log     *slog.Logger
 	host    atomic.Pointer[reach.Host]
-	failing bool
+	failing bool // the last read failed; used to log a lasting error only once
 }
 
-// NewWatcher reads the host's network. Run calls changed whenever Host returns something else; changed must not block.
+// NewWatcher reads the host's network once, ignoring the given virtual IP addresses. Run then calls changed whenever the result of
+// Host changes. changed must not block.
 func NewWatcher(vips []netip.Addr, changed func(), log *slog.Logger) (*Watcher, error) {
 	reader, err := Open(vips, func() {})
 	if err != nil {
@@ -39,21 +40,22 @@ func NewWatcher(vips []netip.Addr, changed func(), log *slog.Logger) (*Watcher, 
 	return w, nil
 }
 
-// Host returns the newest reading, which is never changed. It is safe for concurrent use.
+// Host returns the latest state, which is immutable. It is safe for concurrent use.
 func (w *Watcher) Host() reach.Host { return *w.host.Load() }
 
-// Run follows the kernel until ctx ends, and closes the Watcher.
+// Run watches for changes until ctx is cancelled, and then closes the Watcher.
 func (w *Watcher) Run(ctx context.Context) error {
 	defer w.Close()
 	return w.events.Run(ctx, w.pass)
 }
 
-// Close releases the sockets of a Watcher that does not run.
+// Close releases the netlink sockets. Call it if Run is never called.
 func (w *Watcher) Close() {
 	w.events.Close()
 	w.reader.Close()
 }
 
+// refresh reads the network again, and reports whether that succeeded.
 func (w *Watcher) pass() bool {
 	s, err := w.reader.Read()
 	if err != nil && !w.failing {

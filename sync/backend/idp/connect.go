@@ -23,7 +23,8 @@ const (
 	maxHeaderBytes = 64 << 10
 )
 
-// transport reaches the server of a URL, and nothing else. It uses no proxy, and keeps no connection.
+// newTransport returns a transport that connects only to the endpoints of this identity provider URL. The endpoints come from the
+// routing model, which has resolved the hostname and rejected forbidden addresses. It uses no HTTP proxy and no keepalive.
 func (a *attempt) transport(ctx context.Context, u provider.URL) (*http.Transport, error) {
 	peers, err := a.peers(ctx, u.Origin())
 	if err != nil {
@@ -36,18 +37,19 @@ func (a *attempt) transport(ctx context.Context, u provider.URL) (*http.Transpor
 		secure.RootCAs.AppendCertsFromPEM(a.fetch.CA)
 	}
 	transport := &http.Transport{
-		// The context of a dial outlives its request.
+		// Use our own ctx, because the context that net/http passes to a dial is not cancelled with the request.
 		DialContext:     func(context.Context, string, string) (net.Conn, error) { return dial(ctx, peers) },
 		TLSClientConfig: secure, TLSHandshakeTimeout: fetchTimeout, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes,
 	}
 	if !server.TLS {
-		// The URL says https if internalURL leads to a Service without TLS. The transport makes no handshake on such a connection.
+		// The setting internalURL can map an https URL to a Service without TLS. Setting DialTLSContext makes the transport skip the handshake.
 		transport.DialTLSContext = transport.DialContext
 	}
 	return transport, nil
 }
 
-// peers asks for the upstream of an origin, and waits for a build in which it has peers.
+// awaitEndpoints returns the endpoints of an origin such as "https://id.example.com". It publishes the origin, so that the next build
+// of the routing model resolves it, and waits for a build in which it has endpoints.
 func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error) {
 	k := a.keeper
 	a.origins = with(a.origins, origin)
@@ -76,7 +78,7 @@ func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error
 	}
 }
 
-// with returns a sorted copy of a list that has the origin.
+// withOrigin returns a sorted copy of origins that includes origin.
 func with(origins []string, origin string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(origins), origin))))
 }
@@ -97,7 +99,7 @@ func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err err
 		if connection, failure = dialer.DialContext(ctx, "tcp", p.Address.String()); failure == nil {
 			return connection, nil
 		}
-		// A host without IPv6 fails at once for some peers, which says nothing about the provider.
+		// On a host without IPv6, dialing an IPv6 endpoint fails locally. Prefer to report an error that concerns the provider.
 		if err == nil || !errors.Is(failure, syscall.ENETUNREACH) && !errors.Is(failure, syscall.EADDRNOTAVAIL) {
 			err = failure
 		}
@@ -105,7 +107,8 @@ func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err err
 	return nil, err
 }
 
-// plain reduces an error to what stays the same from one attempt to the next, and quotes nothing that the server has sent.
+// sanitizeError converts a connection error into a message that is safe to show to users. The message stays the same between attempts,
+// and contains nothing that the server has sent.
 func plain(err error) error {
 	var (
 		network   net.Error

@@ -20,38 +20,39 @@ import (
 )
 
 const (
-	// fetchTimeout bounds discovery and keys together.
+	// fetchTimeout limits the total time for discovery and for fetching the keys.
 	fetchTimeout = 10 * time.Second
-	// maxAnswerBytes is also the limit of the workers.
+	// maxResponseBytes equals the limit that the nginx workers apply to their own requests.
 	maxAnswerBytes = 256 << 10
 	maxRedirects   = 3
-	// Keys are fetched again when their max-age is over, within these bounds.
+	// Keys are refreshed after the max-age of their Cache-Control header, clamped to this range.
 	minLifetime, maxLifetime = 10 * time.Second, 5 * time.Minute
 )
 
-// attempt is one fetch of a provider.
+// fetchAttempt is one attempt to fetch an identity provider's OpenID metadata and signing keys.
 type attempt struct {
 	keeper  *Keeper
 	fetch   *provider.Fetch
-	origins []string
+	origins []string // the servers that this attempt has needed so far
 }
 
-// result has only origins if the attempt has failed.
+// fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
 type result struct {
 	endpoints snapshot.ProviderEndpoints
 	keys      []jwk.Key
-	lifetime  time.Duration
+	lifetime  time.Duration // time until the next refresh
 	origins   []string
 }
 
-// document is an answer with status 200, and the URL at which redirects have ended.
+// document is a response with status 200, and its final URL after redirects.
 type document struct {
 	url    string
 	header http.Header
 	body   []byte
 }
 
-// run returns errors that tenants may read. They quote no answer, and stay the same while a failure lasts.
+// run fetches the keys, after discovering their URL if none is configured. Its errors are shown to the authors of policies, so they do
+// not quote response bodies, and they stay the same while a failure lasts.
 func (a *attempt) run(ctx context.Context) (r result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -72,7 +73,7 @@ func (a *attempt) run(ctx context.Context) (r result, err error) {
 	return r, nil
 }
 
-// metadata is the answer of OpenID Connect Discovery section 4.2.
+// metadata is the provider's discovery document (OpenID Connect Discovery, section 4.2).
 type metadata struct {
 	Issuer        string   `json:"issuer"`
 	Keys          string   `json:"jwks_uri"`
@@ -85,6 +86,7 @@ type metadata struct {
 	Scopes        []string `json:"scopes_supported"`
 }
 
+// discover fetches and validates the discovery document. It reads the endpoints for a browser login only if the policy uses one.
 func (a *attempt) discover(ctx context.Context) (at snapshot.ProviderEndpoints, err error) {
 	found, err := a.get(ctx, strings.TrimSuffix(a.fetch.Issuer, "/")+"/.well-known/openid-configuration")
 	if err != nil {
@@ -122,7 +124,7 @@ func (a *attempt) discover(ctx context.Context) (at snapshot.ProviderEndpoints, 
 	return at, err
 }
 
-// follow parses a URL that the answer of another has named.
+// parseReferencedURL parses the URL to, which the response from the URL from has named. It rejects a downgrade from https to http.
 func follow(from, to string) (provider.URL, error) {
 	u, err := provider.ParseURL(to)
 	switch {
@@ -134,6 +136,7 @@ func follow(from, to string) (provider.URL, error) {
 	return u, err
 }
 
+// get fetches a URL, following up to maxRedirects redirects.
 func (a *attempt) get(ctx context.Context, url string) (document, error) {
 	from := url
 	for range maxRedirects + 1 {
@@ -154,7 +157,7 @@ func (a *attempt) get(ctx context.Context, url string) (document, error) {
 	return document{}, failed(from, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }
 
-// ask sends one request, and returns the document or the URL of a redirect.
+// getOnce sends one request. It returns either the document, or the target of a redirect in next.
 func (a *attempt) ask(ctx context.Context, url string, u provider.URL) (_ document, next string, err error) {
 	transport, err := a.transport(ctx, u)
 	if err != nil {
@@ -189,7 +192,7 @@ func (a *attempt) ask(ctx context.Context, url string, u provider.URL) (_ docume
 	return document{url, answer.Header, body}, "", nil
 }
 
-// failed leaves out the query, which may hold a token.
+// errorAtURL prefixes an error with a URL. It omits the query, which may contain a token.
 func failed(url string, why error) error {
 	url, _, _ = strings.Cut(url, "?")
 	return fmt.Errorf("%.200s: %w", url, why)

@@ -1,8 +1,10 @@
-// Package idp keeps the keys and endpoints of identity providers current, and keeps the last good ones on disk. It resolves no
-// name: it connects only to peers of the model's upstreams, which have passed the deny-list. A server that discovery or a redirect
-// names goes into the next snapshot, and the fetch waits for the build that finds its upstream.
+// Package idp fetches and refreshes the signing keys and endpoints of identity providers, and stores the last good ones on disk.
 //
-// daemon runs the Keeper. The loop calls Want after a build, and puts Known into the next snapshot.
+// It resolves no hostnames itself. It connects only to endpoints in the routing model, which have been checked against the list of
+// forbidden addresses. If discovery or a redirect names a new server, the fetch publishes that server and waits for the next build of
+// the model to resolve it.
+//
+// The daemon calls Cache.Want after each build, and passes Cache.Known as input to the next build.
 package idp
 
 import (
@@ -27,24 +29,26 @@ import (
 
 const (
 	minRetry, maxRetry = time.Second, 30 * time.Second
-	// keptUnused is how long keys outlive their policies. The first builds after a start may still lack a ConfigMap.
+	// unusedRetention is how long a provider's keys are kept after the last policy has stopped using it. A policy may be missing only
+	// briefly, for example while its ConfigMap has not been read after a restart.
 	keptUnused = 10 * time.Minute
 )
 
-// Keeper fetches each provider in a goroutine of its own, so a slow one delays no other. Its methods may be called from any goroutine.
+// Cache holds the keys and endpoints of all identity providers. It refreshes each in a separate goroutine, so a slow provider delays
+// no other. It is safe for concurrent use.
 type Keeper struct {
 	file string
 	log  *slog.Logger
-	// These have capacity 1: they are signals.
+	// Signals with capacity 1: known has changed, wanted has changed, and the file must be written.
 	changed, wake, unsaved chan struct{}
 
-	mu        sync.Mutex // guards the rest
-	shared    []*model.Shared
+	mu        sync.Mutex                 // guards the fields below
+	shared    []*model.Shared            // argument of the last Want, to detect changes
 	wanted    map[string]*provider.Fetch // nil before the first build
 	upstreams sorted.List[*model.Upstream]
-	built     chan struct{} // closed and replaced by each Want
+	built     chan struct{} // each Want closes and replaces it, to wake the fetches that wait for a build
 	known     map[string]*snapshot.Provider
-	sorted    []*snapshot.Provider // of known; nil after a change
+	sorted    []*snapshot.Provider // cached result of Known; nil after a change
 }
 
 // New reads the last good keys from a file. It fetches nothing before Run.
@@ -63,7 +67,7 @@ func New(file string, log *slog.Logger) *Keeper {
 	return k
 }
 
-// Want sets the providers to keep current, and the upstreams of the same build. It never blocks.
+// Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. It never blocks.
 func (k *Keeper) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -81,10 +85,10 @@ func (k *Keeper) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstr
 	wakeup.Send(k.wake)
 }
 
-// Changed gets a value when Known has something new.
+// Changed receives a value when a provider in the result of Known is added or updated.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed }
 
-// Known returns the providers, sorted by ID. One that has not changed keeps its pointer. The caller must not change them.
+// Known returns the providers, sorted by ID. An unchanged provider keeps its pointer. The caller must not modify them.
 func (k *Keeper) Known() []*snapshot.Provider {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -94,7 +98,7 @@ func (k *Keeper) Known() []*snapshot.Provider {
 	return k.sorted
 }
 
-// Run fetches until ctx ends, and returns nil then.
+// Run refreshes the providers until ctx is cancelled. It then saves any pending changes and returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
 	defer func() {
 		select {
@@ -128,13 +132,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// job is the goroutine of one provider.
+// refreshJob controls the goroutine that refreshes one provider.
 type job struct {
 	fetch *provider.Fetch
 	stop  context.CancelFunc
-	again chan struct{} // capacity 1: the fetch has changed, so a pause ends
+	again chan struct{} // ends the wait for the next refresh; capacity 1
 }
 
+// syncJobs starts and stops jobs, so that each wanted provider has one.
 func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[string]job, wanted map[string]*provider.Fetch) {
 	for id, j := range jobs {
 		if wanted[id] == nil {
@@ -157,8 +162,8 @@ func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[st
 	}
 }
 
-// mayHelp reports whether the authorities have changed, or whether a server that was refused is no longer. Any other change of the
-// servers follows from a fetch, and must not cause the next one.
+// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Other changes of
+// Servers are caused by a fetch itself, and must not trigger another fetch.
 func mayHelp(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
 		if server.Refused != "" && after.Servers[origin].Upstream != "" {
@@ -168,7 +173,7 @@ func mayHelp(before, after *provider.Fetch) bool {
 	return !slices.Equal(before.CA, after.CA)
 }
 
-// forget drops the providers that no policy has named for a while. unused says since when.
+// evictUnused removes providers that no policy has used for unusedRetention. It removes an unused provider without keys at once.
 func (k *Keeper) forget(wanted map[string]*provider.Fetch, unused map[string]time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -188,7 +193,7 @@ func (k *Keeper) forget(wanted map[string]*provider.Fetch, unused map[string]tim
 	}
 }
 
-// keep fetches one provider again and again.
+// refreshLoop fetches one provider whenever its keys expire, and retries failures with backoff.
 func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 	retryDelay := minRetry
 	for {
@@ -196,7 +201,7 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 		fetch := k.wanted[id]
 		k.mu.Unlock()
 		pause := minRetry
-		if fetch != nil { // else this job is about to be stopped
+		if fetch != nil { // if it is nil, this job is about to be stopped
 			found, err := (&attempt{keeper: k, fetch: fetch}).run(ctx)
 			if ctx.Err() != nil {
 				return
@@ -213,11 +218,12 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		case <-again:
-		case <-time.After(pause - rand.N(pause/10)): // hosts and providers do not stay in step
+		case <-time.After(pause - rand.N(pause/10)): // jitter, so that the fetches of different hosts and providers spread out
 		}
 	}
 }
 
+// recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
 func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 	before, after := k.update(fetch.ID, func(p *snapshot.Provider) {
 		if p.Origins = found.origins; err != nil {
@@ -242,7 +248,7 @@ func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 	}
 }
 
-// update replaces what is known of a provider by a changed copy.
+// update applies change to a copy of a provider's entry. If the copy differs, it stores the copy and signals Changed.
 func (k *Keeper) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

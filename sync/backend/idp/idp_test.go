@@ -34,13 +34,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// server is a provider. Its certificate is for 127.0.0.1 and example.com.
+// fakeProvider is an OpenID provider. Its TLS certificate is valid for 127.0.0.1 and example.com.
 type server struct {
 	*httptest.Server
 	down atomic.Bool
 }
 
-// serve answers discovery and /keys, unless handlers has the path.
+// startProvider serves a key set at /keys, and the discovery document at every other path. handlers overrides single paths.
 func serve(t *testing.T, handlers map[string]http.HandlerFunc) *server {
 	t.Helper()
 	public, _, _ := ed25519.GenerateKey(nil)
@@ -70,7 +70,8 @@ func (s *server) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 }
 
-// build stands for gateway/compose. Each host but refused.test resolves to 127.0.0.1.
+// buildModel imitates the build of the routing model, which tells the Cache the providers to fetch and their servers' addresses. Every
+// hostname except refused.test resolves to 127.0.0.1.
 func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
 	m, upstreams := &model.Model{}, map[model.UpstreamID]*model.Upstream{}
 	for _, spec := range specs {
@@ -83,6 +84,7 @@ func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Pro
 			}
 			return name, w.Shared[name].(provider.Provider)
 		}
+		// Resolve twice: first to learn the provider's ID, and then with the state that the Cache already has for that ID.
 		_, p := resolve()
 		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == p.Fetch.ID }); at >= 0 {
 			w.Fetched = known[at]
@@ -99,7 +101,8 @@ func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Pro
 	return m
 }
 
-// run runs a Keeper until one of its providers is as wanted, and returns that.
+// runCacheUntil runs a Cache and rebuilds the model after each change, like the daemon. It returns the first provider that satisfies
+// the condition.
 func run(t *testing.T, file, ca string, wanted func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
 	t.Helper()
 	k := New(file, slog.New(slog.DiscardHandler))
@@ -132,6 +135,7 @@ func redirect(to string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, to, http.StatusFound) }
 }
 
+// respondWith returns a handler that sends body, with "HOST" replaced by the request's host.
 func answer(body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, strings.ReplaceAll(body, "HOST", r.Host))
@@ -150,6 +154,7 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	}
 }
 
+// Each case maps a part of the expected error to a path whose handler misbehaves.
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	const discovery = "/.well-known/openid-configuration"
@@ -209,7 +214,7 @@ func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	}
 	s.down.Store(true)
 	run(t, file, s.ca(), func(p *snapshot.Provider) bool {
-		s.down.Store(s.down.Load() && p.Err == "")
+		s.down.Store(s.down.Load() && p.Err == "") // the provider recovers after the first failed fetch
 		return p.Keys != nil && p.Err == ""
 	}, provider.Spec{Issuer: s.URL, CA: "ca"})
 	if _, err := os.Stat(file + ".refused"); err != nil {
@@ -217,6 +222,7 @@ func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	}
 }
 
+// Twenty providers never respond. Another one responds only once all twenty requests are in flight, and must still be fetched.
 func TestSlowProvidersDelayNoOther(t *testing.T) {
 	t.Parallel()
 	const slow = 20
@@ -224,7 +230,7 @@ func TestSlowProvidersDelayNoOther(t *testing.T) {
 	waiting.Add(slow)
 	var once [slow]sync.Once
 	handlers := map[string]http.HandlerFunc{"/late": func(w http.ResponseWriter, r *http.Request) {
-		waiting.Wait() // all are being fetched at once
+		waiting.Wait()
 		redirect("/keys")(w, r)
 	}}
 	for i := range slow {

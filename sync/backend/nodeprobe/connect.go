@@ -13,25 +13,26 @@ import (
 	"headgate/gateway/reach"
 )
 
-// void is the outcome of an attempt that says nothing about the network: it was canceled, or this host lacks resources.
+// inconclusive is the outcome of a connection attempt that was cancelled, or for which this host lacked resources. It says nothing
+// about the network.
 const void reach.Outcome = ""
 
-// connect is connectFrom with the source address that the kernel chooses.
+// connect is like connectFrom, but lets the kernel choose the source address.
 func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
 	return connectFrom(ctx, netip.Addr{}, target, timeout)
 }
 
-// Accepts reports whether something listens at the target. conclusive is false if this host could not even try.
+// Accepts reports whether the target accepts TCP connections. conclusive is false if the attempt was cancelled or lacked local resources.
 func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) (accepted, conclusive bool) {
 	outcome := connect(ctx, target, timeout)
 	return outcome == reach.ProbeConnected, outcome != void
 }
 
-// connectFrom opens a TCP connection and closes it. The kernel measures the time-out (TCP_USER_TIMEOUT), so a process that gets no CPU
-// for a while still finds the answer that came in time.
+// connectFrom opens a TCP connection, closes it again, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
+// so a reply that arrived in time still counts if this process got no CPU time for a while.
 func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
-	const backstop = 10 * time.Second
-	socket := -1 // a duplicate: the dialer closes its own when it fails
+	const backstop = 10 * time.Second // extra time after which Go's own timeout applies
+	socket := -1                      // a duplicate of the dialer's socket, which can still be inspected after a failed dial
 	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
 		var err error
 		closed := raw.Control(func(fd uintptr) {
@@ -56,20 +57,21 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 	case ctx.Err() != nil, errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ENOBUFS):
 		return void
 	case source.IsValid() && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)):
-		return void // the address has moved to another host, or has no free port
-	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // accepted, and reset before we looked
+		return void // the source is a virtual IP that has moved to another host, or has no free port
+	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // the target accepted the connection, and reset it at once
 		return reach.ProbeConnected
 	case errors.Is(err, unix.ECONNREFUSED) && gotSegment(socket):
 		return reach.ProbeRefused
 	case errors.Is(err, unix.ECONNREFUSED):
 		return reach.ProbeRejected
-	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, unix.ECONNABORTED): // the VIP process aborts unanswered SYNs
+	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, unix.ECONNABORTED):
+		// ECONNABORTED means that headgate's VIP process has destroyed the socket, because its SYN got no reply.
 		return reach.ProbeTimedOut
 	}
 	return reach.ProbeUnreachable
 }
 
-// gotSegment distinguishes a reset from the ICMP "port unreachable" of a firewall. Both end in ECONNREFUSED.
+// receivedTCPSegment distinguishes a TCP reset from a firewall's ICMP "port unreachable". Both cause ECONNREFUSED.
 func gotSegment(socket int) bool {
 	info, err := unix.GetsockoptTCPInfo(socket, unix.IPPROTO_TCP, unix.TCP_INFO)
 	return err != nil || info.Segs_in > 0

@@ -15,45 +15,47 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config sets the pace of a Prober. A zero field has its default.
+// Config sets the timing of a Prober. Zero fields get their defaults.
 type Config struct {
-	// Changed is called when Results returns something else. It must not block.
+	// Changed is called when the result of Results has changed. It must not block.
 	Changed func()
-	// Interval is the time between two rounds of a key: 10 s.
+	// Interval is the time between two rounds of probes for a key. The default is 10 s.
 	Interval time.Duration
-	// Timeout limits one connection: 2 s, which allows for one lost SYN.
+	// Timeout limits one connection attempt. The default is 2 s, which allows for one lost SYN.
 	Timeout time.Duration
-	// Rise and Fall are the rounds in a row that change a verdict to up (2) and to down (3).
+	// Rise and Fall are the numbers of consecutive rounds that change a key to up and to down. The defaults are 2 and 3.
 	Rise, Fall int
 }
 
 const (
-	// maxRounds run at a time. A thousand silent nodes are judged in four time-outs.
+	// maxConcurrentRounds is high enough to probe a thousand unresponsive nodes within four timeouts.
 	maxRounds = 256
-	// stragglers is how long a round waits for its other attempts once one has connected.
+	// stragglerGrace is how long a round waits for its remaining attempts after one has connected.
 	stragglers = 200 * time.Millisecond
 )
 
-// Prober probes a set of keys. Its methods are safe for concurrent use.
+// Prober periodically tests the network paths to nodes. A key identifies one such path, and has a few target addresses behind it. In
+// each round, the Prober connects to all targets of a key. The round succeeds if any target responds.
+// Its methods are safe for concurrent use.
 type Prober struct {
 	config  Config
 	connect func(context.Context, netip.AddrPort, time.Duration) reach.Outcome
 	wake    chan struct{} // capacity 1: the queue has grown, or a round has ended
 
-	mu      sync.Mutex // guards the rest, and all entries
+	mu      sync.Mutex // guards the fields below, and all entries
 	entries map[reach.ProbeKey]*entry
-	queue   []*entry // those that are due
+	queue   []*entry // entries whose next round is due
 	running int
-	results map[reach.ProbeKey]reach.Probe // nil: out of date
+	results map[reach.ProbeKey]reach.Probe // cached result of Results; nil after a change
 }
 
-// entry is one key. It waits for its timer, or is busy: in the queue or in a round.
+// entry is the state of one key.
 type entry struct {
 	verdict
 	targets []netip.AddrPort // nil: the key was removed
 	timer   *time.Timer
-	busy    bool
-	again   bool // a new round was asked for during this one
+	busy    bool // queued or in a round, instead of waiting for timer
+	again   bool // another round was requested while it was busy
 }
 
 // New makes a Prober without keys.
@@ -72,8 +74,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Set replaces the keys. A new key is probed at once. One with other targets keeps its verdict, and is probed at once unless it is up.
-// A key without targets counts as absent.
+// Set replaces the keys and their targets. A new key is probed at once. A key whose targets have changed keeps its verdict, and is
+// probed at once unless it is up. A key without targets is removed.
 func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,7 +102,7 @@ func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
 	}
 }
 
-// Recheck probes the keys now. Unknown ones are ignored.
+// Recheck probes the keys immediately. It ignores unknown keys.
 func (p *Prober) Recheck(keys ...reach.ProbeKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +114,7 @@ func (p *Prober) Recheck(keys ...reach.ProbeKey) {
 	}
 }
 
-// Results returns the keys that have a verdict. The map is never changed.
+// Results returns the verdicts of all keys that have been probed. The returned map is immutable.
 func (p *Prober) Results() map[reach.ProbeKey]reach.Probe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,7 +156,7 @@ func (e *entry) stopTimer() {
 	}
 }
 
-// enqueue is called with the lock held.
+// enqueue schedules a round for the entry, or requests a rerun if the entry is busy. The caller must hold p.mu.
 func (p *Prober) enqueue(e *entry) {
 	if e.again = e.busy; e.busy {
 		return
@@ -167,7 +169,7 @@ func (p *Prober) enqueue(e *entry) {
 
 func (p *Prober) signal() { wakeup.Send(p.wake) }
 
-// next takes an entry from the queue; nil if none is due or too many rounds run.
+// dequeue returns the next due entry and its targets. It returns nil if none is due, or if too many rounds are running.
 func (p *Prober) next() (*entry, []netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -181,7 +183,7 @@ func (p *Prober) next() (*entry, []netip.AddrPort) {
 	return e, e.targets
 }
 
-// round tries all targets together. It returns nothing if it is inconclusive.
+// runRound connects to all targets in parallel. It returns nil if no target responded and at least one attempt was inconclusive.
 func (p *Prober) round(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -203,7 +205,7 @@ func (p *Prober) round(ctx context.Context, targets []netip.AddrPort) []reach.At
 	return attempts
 }
 
-// finish counts a round, plans the next one, and reports whether the results have changed.
+// finishRound records a round, schedules the next one, and reports whether the results have changed.
 func (p *Prober) finish(e *entry, attempts []reach.Attempt) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -26,7 +26,7 @@ var (
 	silent = netip.MustParseAddrPort("10.244.1.6:80")
 )
 
-// bench is a Prober on a network in which pod has the given outcome and all others time out.
+// testProber is a Prober on a simulated network with a fake clock. Connections to pod end with outcome, and all others time out.
 type bench struct {
 	*Prober
 	outcome           atomic.Value
@@ -55,6 +55,7 @@ func onBench(t *testing.T, test func(*testing.T, *bench)) {
 	})
 }
 
+// expectAfter advances the clock, and checks that the verdict for key is "up", "down" or "unknown".
 func (b *bench) after(t *testing.T, d time.Duration, want string) {
 	t.Helper()
 	<-time.After(d)
@@ -71,6 +72,7 @@ func (b *bench) after(t *testing.T, d time.Duration, want string) {
 	}
 }
 
+// A node goes down after three failed rounds, and up after two successful ones. Such confirming rounds are one second apart.
 func TestRiseAndFall(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		b.Set(keys{key: {pod}})
@@ -84,7 +86,7 @@ func TestRiseAndFall(t *testing.T) {
 		b.Recheck(key, reach.ProbeKey{Node: "unknown"})
 		b.after(t, time.Second, "up")
 		b.after(t, time.Second, "down")
-		b.outcome.Store(reach.ProbeRefused)
+		b.outcome.Store(reach.ProbeRefused) // a reset proves that the network path works
 		b.after(t, time.Second, "down")
 		b.after(t, time.Second, "up")
 		b.outcome.Store(void)
@@ -94,7 +96,7 @@ func TestRiseAndFall(t *testing.T) {
 
 func TestOneAnswerIsEnough(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
-		b.Set(keys{key: {silent, silent, silent, pod}}) // the fourth is not used
+		b.Set(keys{key: {silent, silent, silent, pod}}) // only the first three targets are probed
 		b.after(t, time.Second, "unknown")
 		b.after(t, time.Second, "down")
 		b.Set(keys{key: {silent, pod}})
@@ -108,7 +110,7 @@ func TestRemovedKeyIsForgotten(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		b.Set(keys{key: {silent}})
 		b.after(t, time.Second, "unknown")
-		b.Set(nil) // during its round
+		b.Set(nil) // while the key's probe is still running
 		b.after(t, time.Minute, "unknown")
 		if n := b.attempts.Load(); n != 1 {
 			t.Errorf("%d attempts", n)
@@ -134,6 +136,7 @@ func TestThousandSilentNodes(t *testing.T) {
 	})
 }
 
+// On the node, port 80 is open and port 81 is closed. A firewall drops port 82 and rejects port 83. The last two targets have no route.
 func TestOutcomesOfARealKernel(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	lan, edge, node := netns.NewLAN(t), netns.New(t), netns.New(t)

@@ -16,26 +16,29 @@ import (
 )
 
 const (
-	// batchSize is the number of Services that are probed together, twice in each interval. It bounds the cost in a large cluster, where
-	// the time between two probes of a Service grows instead.
+	// batchSize is the number of paths that are probed together. A batch starts every half interval. That limits the cost in a large
+	// cluster, where each Service is then probed less often.
 	batchSize = 64
-	// restIntervals is how many intervals a Service that answers is left alone.
+	// healthyIntervals is the number of intervals between two probes of a Service that responds.
 	restIntervals = 3
 )
 
-// Services probes each Service from the source address that its traffic uses. Its methods are safe for concurrent use.
+// Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy.
+// It probes paths. A path is a Service port together with the source address of its traffic, which is either the host's own address or
+// a shared load balancer address. One round of probes connects to a small sample of the Service's endpoints.
+// Its methods are safe for concurrent use.
 type Services struct {
 	config  Config
 	network network
 	wake    chan struct{} // capacity 1: there may be paths to probe
 	wanted  atomic.Pointer[reach.ServiceProbes]
 
-	mu      sync.Mutex // guards the rest, and all entries; only Run writes
+	mu      sync.Mutex // guards the fields below, and all entries; only Run writes them
 	entries map[pathKey]*pathEntry
 	failing []reach.ServiceVerdict
 }
 
-// network is what Services needs from the kernel. Tests replace it.
+// network holds the functions that access the kernel. Tests replace them.
 type network struct {
 	connect func(ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration) reach.Outcome
 	// sourceFor returns the address from which this host connects to a target, or zero if it has no route.
@@ -46,16 +49,17 @@ type network struct {
 
 type pathKey struct {
 	upstream model.UpstreamID
-	shared   netip.Addr
+	shared   netip.Addr // the load balancer address, or zero for traffic from the host's own address
 }
 
 type pathEntry struct {
 	path  reach.ServicePath
-	judge reach.ServiceJudge
-	due   time.Time // zero for a new path, which therefore goes first
+	judge reach.ServiceJudge // derives a verdict from the results of successive rounds
+	due   time.Time          // zero for a new path, which therefore goes first
 }
 
-// NewServices makes a prober without Services. It calls c.Changed when Failing returns something else, and ignores c.Rise and c.Fall.
+// NewServices returns a prober that has nothing to probe yet. It calls c.Changed when the result of Failing changes, and ignores
+// c.Rise and c.Fall.
 func NewServices(c Config) *Services {
 	return &Services{
 		config:  c.withDefaults(),
@@ -64,7 +68,7 @@ func NewServices(c Config) *Services {
 	}
 }
 
-// Set replaces what is probed, from the next batch on. It does no work of its own, so it may be called in every sync run.
+// Set replaces the paths to probe, starting with the next batch. It only stores its argument, so it is cheap to call often.
 func (s *Services) Set(wanted reach.ServiceProbes) {
 	s.wanted.Store(&wanted)
 	if wanted.Paths != nil {
@@ -72,7 +76,7 @@ func (s *Services) Set(wanted reach.ServiceProbes) {
 	}
 }
 
-// Failing returns the verdicts that are problems, sorted. The slice is never changed.
+// Failing returns the sorted verdicts of the paths that should be reported as problems. The slice is immutable.
 func (s *Services) Failing() []reach.ServiceVerdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +128,7 @@ func (s *Services) Run(ctx context.Context) error {
 	}
 }
 
-// adopt keeps the verdicts of the paths that stay, and forgets the others.
+// syncEntries makes the entries match the wanted paths. A path that remains keeps its verdict.
 func (s *Services) adopt(wanted *reach.ServiceProbes) {
 	var paths []reach.ServicePath
 	if wanted.Paths != nil {
@@ -145,8 +149,8 @@ func (s *Services) adopt(wanted *reach.ServiceProbes) {
 	s.entries = entries
 }
 
-// nextBatch picks the paths that have been due for the longest time. Those that failed last time get up to half of the batch. They are
-// thus confirmed quickly, and many blocked Services still leave room for the others.
+// nextBatch picks the most overdue paths. Paths whose last round failed get up to half of the batch. So a failure is confirmed
+// quickly, but many blocked Services cannot crowd out the other paths.
 func (s *Services) nextBatch(now time.Time) []*pathEntry {
 	var suspects, others []*pathEntry
 	for _, e := range s.entries {
@@ -173,7 +177,7 @@ func keepOldest(list []*pathEntry, e *pathEntry, limit int) []*pathEntry {
 
 func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) {
 	now := time.Now()
-	owned := map[string][]netip.Addr{} // by interface; each is read once, because it can have 2,000 addresses
+	owned := map[string][]netip.Addr{} // caches each interface's addresses, of which there can be 2,000
 	var rounds sync.WaitGroup
 	for _, e := range s.nextBatch(now) {
 		round, possible := s.prepare(wanted, e.path, owned)
@@ -189,7 +193,8 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 	rounds.Wait()
 }
 
-// prepare chooses the targets and the source of a round. The result is false if this host cannot probe the path now.
+// prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for
+// example because another host holds the shared address.
 func (s *Services) prepare(wanted *reach.ServiceProbes, path reach.ServicePath, owned map[string][]netip.Addr) (reach.ServiceRound, bool) {
 	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)}
 	if len(round.Sample) == 0 {
@@ -210,12 +215,14 @@ func (s *Services) prepare(wanted *reach.ServiceProbes, path reach.ServicePath, 
 	return round, slices.Contains(owned[source.Interface], source.Address)
 }
 
-// probe runs one round. It takes one connection if the first target answers, and at most twice reach.MaxProbeTargets otherwise.
+// runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
+// Otherwise it tries the other targets, and also an unused "control" port on each pod, so at most 2 × reach.MaxProbeTargets
+// connections. A reset from the control port shows that the pod is reachable, and only its application port is not responding.
 func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceRound, started time.Time) {
 	var targets, controls []netip.AddrPort
 	for _, p := range round.Sample {
 		targets = append(targets, p.Address)
-		if p.Way != reach.WayNodePort { // the node itself would answer
+		if p.Way != reach.WayNodePort { // for a NodePort, the control probe would reach the node and not the pod
 			controls = append(controls, netip.AddrPortFrom(p.Address.Addr(), reach.ControlPort))
 		}
 	}
@@ -245,7 +252,7 @@ func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceR
 }
 
 func (s *Services) connectAll(ctx context.Context, source reach.Source, targets []netip.AddrPort) []reach.Outcome {
-	var from netip.Addr // for the host's own traffic the kernel chooses, as it does for the proxy
+	var from netip.Addr // unless the source is a shared address, the kernel chooses it, as it does for nginx
 	if source.Interface != "" {
 		from = source.Address
 	}

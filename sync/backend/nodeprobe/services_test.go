@@ -20,10 +20,11 @@ var (
 	serviceAddress = netip.MustParseAddr("10.50.0.150")
 )
 
-// responder says what happens to a connection.
+// responder returns the outcome of a simulated connection attempt.
 type responder func(from netip.Addr, to netip.AddrPort) reach.Outcome
 
-// byPort has one outcome for the port of the Service, and one for the control port.
+// byPort returns one outcome for the Service's port, and another for the control port. The control port is an unused port that the
+// prober also tries, to tell an overloaded application from a pod that a NetworkPolicy blocks.
 func byPort(service, control reach.Outcome) responder {
 	return func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
 		if to.Port() == reach.ControlPort {
@@ -33,14 +34,14 @@ func byPort(service, control reach.Outcome) responder {
 	}
 }
 
-// cluster is a prober of Services on a simulated network with three nodes.
+// fakeCluster runs the Service prober against three simulated nodes, on a fake clock.
 type cluster struct {
 	*Services
 	probes reach.ServiceProbes
 
-	lock     sync.Mutex // guards the rest
+	lock     sync.Mutex // guards the fields below
 	respond  responder
-	owned    []netip.Addr
+	owned    []netip.Addr // load balancer addresses that this host currently holds
 	attempts int
 }
 
@@ -105,7 +106,7 @@ func (c *cluster) serve(paths ...reach.ServicePath) {
 	c.Set(c.probes)
 }
 
-// expect lets a minute pass, and compares the states of all paths.
+// expectVerdicts advances the clock by a minute, and checks the verdicts. Each has the form "SOURCE_ADDRESS STATE".
 func (c *cluster) expect(t *testing.T, want string) {
 	t.Helper()
 	<-time.After(time.Minute)
@@ -150,6 +151,7 @@ func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
 	}
 }
 
+// A new pod may be unreachable until the CNI has applied its policies. Ten seconds of silence must not be reported.
 func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.config.Changed = func() { t.Error("the Service was reported") }
@@ -161,7 +163,8 @@ func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
 	})
 }
 
-// Behind a policy that admits only the port of the Service, a full pod is silent on both ports.
+// If a NetworkPolicy allows only the Service's port, a pod with a full accept queue times out on both ports. That must not count as
+// blocked.
 func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.change(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
@@ -187,6 +190,8 @@ func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 	})
 }
 
+// Traffic of a LoadBalancer Service has the load balancer's address as its source, which is blocked here. Only the host that holds
+// that address can probe from it.
 func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.change(func() {
@@ -211,6 +216,7 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 		c.change(func() { c.owned = nil })
 		c.expect(t, "10.50.0.101 open")
 
+		// With SNAT.Never, both paths are probed from the host's own address.
 		c.probes.SNAT.Never = true
 		c.serve(paths...)
 		c.expect(t, "10.50.0.101 open, 10.50.0.101 open")
@@ -228,7 +234,7 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 		}
 		c.change(func() {
 			c.respond = func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
-				if to.Addr().Less(paths[blocked].Backend.Endpoints[0].Address.Addr()) {
+				if to.Addr().Less(paths[blocked].Backend.Endpoints[0].Address.Addr()) { // the first 100 Services
 					return reach.ProbeTimedOut
 				}
 				return reach.ProbeConnected

@@ -16,8 +16,8 @@ func sourceFor(target netip.AddrPort) netip.Addr {
 	return local.AddrPort().Addr().Unmap().WithZone("")
 }
 
-// addressesOf returns the addresses of an interface, or none if they cannot be read. A successful bind would not prove that this host owns
-// a shared address, because many load balancer hosts set ip_nonlocal_bind.
+// addressesOf returns the addresses of an interface, or nil if they cannot be read. The prober uses it to learn whether this host
+// currently holds a virtual IP. A successful bind would not prove that, because many load balancer hosts set ip_nonlocal_bind.
 func addressesOf(name string) []netip.Addr {
 	link, err := net.InterfaceByName(name)
 	if err != nil {

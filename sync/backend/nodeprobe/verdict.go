@@ -9,20 +9,21 @@ import (
 	"headgate/internal/retry"
 )
 
-// confirmAfter is when a round that contradicts the verdict is repeated.
+// confirmDelay is the time until the next round, after a round that contradicts the verdict.
 const confirmAfter = time.Second
 
-// verdict is what the rounds of one key add up to.
+// verdict tracks whether the network path to one node is up. It is updated after each round, a set of connection attempts over that path.
 type verdict struct {
 	reach.Probe
-	known   bool
-	against int           // rounds in a row that contradict Up
-	backoff time.Duration // the last wait of a key that is down
+	known   bool          // at least one round was conclusive
+	against int           // consecutive rounds that contradict Up
+	backoff time.Duration // the last delay between rounds while the path is down
 }
 
 func succeeded(a reach.Attempt) bool { return a.Outcome.Answered() }
 
-// count takes in a round and returns the time until the next one.
+// recordRound updates the verdict, and returns the delay until the next round. No attempts mean an inconclusive round. The first round
+// sets the verdict at once. Changing it later takes c.Rise successful or c.Fall failed rounds in a row.
 func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {
 	soon := min(confirmAfter, c.Interval)
 	if len(attempts) == 0 {
@@ -40,12 +41,12 @@ func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {
 	}
 	v.Up = up
 	v.against = 0
-	if !up { // a node that has just joined, or a link that has just come up, needs a moment
+	if !up { // retry quickly at first, because a new node or link may need a moment
 		v.backoff = retry.Backoff{Initial: soon, Max: c.Interval}.Next(v.backoff)
 		return v.backoff
 	}
 	v.backoff = 0
-	if first { // spreads the keys that were set together
+	if first { // a random delay spreads out the probes of nodes that were added together
 		return c.Interval - rand.N(c.Interval)/2
 	}
 	return c.Interval

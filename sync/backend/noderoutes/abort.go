@@ -14,22 +14,23 @@ import (
 )
 
 const (
-	// Stuck connections are searched twice a second for a while after the unreachable addresses have changed. Later searches are rare, because
-	// the proxy opens no new ones.
+	// For activePeriod after the set of unreachable addresses has changed, stuck connections are searched twice per second. After that,
+	// they are searched only every idleScanInterval, because the proxy opens no new connections to these addresses.
 	young, seldom = 30 * time.Second, 10 * time.Second
-	// pausePerSocket keeps the listing cheap on a host with many clients: 100,000 sockets are listed every 2 s.
+	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
 	pausePerSocket = 20 * time.Microsecond
 )
 
-// aborter ends the proxy's connections that wait in vain for an unreachable address, as `ss --kill` does. The proxy then tries another
-// peer at once, instead of after its read time-out. A connection that is not retransmitting is left alone, so a wrong verdict costs little.
+// connectionAborter destroys the proxy's TCP connections to unreachable nodes, like `ss --kill`. The proxy then retries on another
+// endpoint at once, instead of waiting for its read timeout. Only connections that are retransmitting are aborted, so little harm is
+// done if a node is wrongly considered unreachable.
 type aborter struct {
 	config  Config
 	socket  *nl.SocketHandle
-	err     error // why there is no socket
+	err     error // set if the netlink socket could not be opened
 	warned  bool
 	last    []netip.Prefix
-	changed time.Time
+	changed time.Time // when lastUnreachable changed
 	next    time.Time
 	// abandoned are the endpoints whose connections have been reset already.
 	abandoned []netip.AddrPort
@@ -40,7 +41,7 @@ func openAborter(c Config) *aborter {
 	return &aborter{config: c, socket: &nl.SocketHandle{Socket: socket}, err: err}
 }
 
-// look aborts what is stuck, if that is due.
+// abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due.
 func (a *aborter) look(unreachable []netip.Prefix) {
 	if !slices.Equal(unreachable, a.last) {
 		a.last = unreachable
@@ -51,6 +52,7 @@ func (a *aborter) look(unreachable []netip.Prefix) {
 		return
 	}
 	stuck, listed, err := a.find(func(s tcpSocket) bool {
+		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
 		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changed) > young
 		return s.retransmits() && !isProbe && slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
 	})
@@ -61,7 +63,8 @@ func (a *aborter) look(unreachable []netip.Prefix) {
 	a.abort(stuck, err)
 }
 
-// resetAbandoned ends all connections to the endpoints that are new in the list, even idle ones such as a quiet WebSocket.
+// resetAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
+// connections, such as a quiet WebSocket.
 func (a *aborter) resetAbandoned(abandoned []netip.AddrPort) {
 	added := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
@@ -81,7 +84,7 @@ func (a *aborter) resetAbandoned(abandoned []netip.AddrPort) {
 	}
 }
 
-// abort destroys the sockets that find has returned, and logs the result together with the error of find.
+// destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
 func (a *aborter) abort(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
 		a.config.Rest()
@@ -97,7 +100,7 @@ func (a *aborter) abort(stuck []tcpSocket, err error) {
 	}
 }
 
-// find returns the stuck connections, and how many sockets it has looked at.
+// findSockets returns the proxy's outgoing connections for which isStuck is true, and the number of sockets that it has examined.
 func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed int, err error) {
 	if a.err != nil {
 		return nil, 0, a.err
@@ -114,7 +117,7 @@ func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed 
 		case s.state() == netlink.TCP_LISTEN:
 			listening[s.localPort()] = true
 		case !a.config.IsProxy(s.uid()):
-		case slices.Contains(hosts, s.remote()): // the end of a heartbeat session would look like a crash
+		case slices.Contains(hosts, s.remote()): // aborting a heartbeat connection to another edge host would look like a crash
 		case isStuck(s):
 			stuck = append(stuck, s)
 		}
@@ -126,11 +129,12 @@ func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed 
 			return nil, listed, fmt.Errorf("list TCP sockets: %w", err)
 		}
 	}
-	// Pods and nodes may be clients, too.
+	// Spare incoming connections: pods and nodes can also be clients of the proxy.
 	return slices.DeleteFunc(stuck, func(s tcpSocket) bool { return listening[s.localPort()] }), listed, nil
 }
 
-// request holds a struct inet_diag_req_v2. The library's own functions can neither rest during a listing nor abort over IPv6.
+// newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump
+// nor destroy IPv6 sockets.
 func (a *aborter) request(kind, flags int, family byte, id []byte) *nl.NetlinkRequest {
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
 	r := nl.NewNetlinkRequest(kind, flags)

@@ -21,15 +21,16 @@ import (
 )
 
 const (
-	// restartGrace is how long a VIP process may be away before that is reported: a restart should change nothing.
+	// restartGrace is how long the VIP process may be unreachable before that is reported, so that a restart goes unnoticed.
 	restartGrace = 3 * time.Second
-	// The wait before the next try grows from the first to the second.
+	// Bounds of the backoff between connection attempts.
 	minRetry, maxRetry = 50 * time.Millisecond, time.Second
-	// rereadInterval is how often the kernel is read while no VIP process answers.
+	// rereadInterval is how often the client reads the routes from the kernel itself while the VIP process is unreachable.
 	rereadInterval = 10 * time.Second
 )
 
-// Client is the daemon's side of a Keeper. Its methods are safe for concurrent use.
+// Client lets the daemon manage the kernel's routes to pods, which only headgate's privileged VIP process can change. Over a Unix
+// socket, it sends the desired routes with PUT, and long-polls with GET for their observed state. It is safe for concurrent use.
 type Client struct {
 	http      *http.Client
 	changed   func()
@@ -38,13 +39,13 @@ type Client struct {
 	ready     chan struct{}
 	once      sync.Once
 
-	mu        sync.Mutex     // guards the rest
+	mu        sync.Mutex     // guards the fields below
 	desired   *reach.Desired // nil before the first Set
-	interrupt func()         // ends the wait for news
+	interrupt func()         // cancels the current long poll
 	observed  reach.Observed
 }
 
-// NewClient makes a client of the VIP process at that socket. Run calls changed whenever Observed returns something else; changed
+// NewClient returns a client for the VIP process's socket at path. Run calls changed whenever the result of Observed changes. changed
 // must not block.
 func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	return &Client{
@@ -52,8 +53,8 @@ func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	}
 }
 
-// Set replaces what is desired, without blocking. The caller must not change d afterwards. Before the first call the routes of the
-// last run stay as they are.
+// Set replaces the desired state without blocking. The caller must not modify d afterwards. Until the first call, the routes from
+// before the daemon's start stay in place.
 func (c *Client) Set(d reach.Desired) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,20 +66,20 @@ func (c *Client) Set(d reach.Desired) {
 	c.interrupt()
 }
 
-// Observed returns the newest findings.
+// Observed returns the latest known state of the routes and neighbours.
 func (c *Client) Observed() reach.Observed {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.observed
 }
 
-// Ready is closed once Observed shows the routes of the last run, whether the VIP process answers or not.
+// Ready is closed once Observed first lists the existing routes, whether they came from the VIP process or directly from the kernel.
 func (c *Client) Ready() <-chan struct{} { return c.ready }
 
-// session is what one VIP process has received and reported.
+// session tracks the exchange with one instance of the VIP process.
 type session struct {
-	sent    *reach.Desired
-	version string
+	sent    *reach.Desired // the desired state that it has received last
+	version string         // the version of the observed state that it has reported last
 }
 
 // Run talks to the VIP process until ctx ends, across its restarts.
@@ -113,13 +114,13 @@ func (c *Client) Run(ctx context.Context) error {
 	return nil
 }
 
-// exchange sends what is desired if the VIP process lacks it, and otherwise waits for news.
+// exchange sends the desired state if the VIP process does not have it yet. Otherwise it long-polls for a new observed state.
 func (c *Client) exchange(ctx context.Context, s *session) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c.mu.Lock()
 	desired := c.desired
-	if desired == s.sent { // a PUT is never interrupted: it could overtake the next one
+	if desired == s.sent { // only a GET may be interrupted: a cancelled PUT could still be applied after the next one
 		c.interrupt = cancel
 	}
 	c.mu.Unlock()
@@ -135,7 +136,7 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	switch {
 	case err != nil:
 		return errors.Join(err, ctx.Err())
-	case desired != nil && header.Get(inheritedHeader) == "true": // it has restarted between two calls
+	case desired != nil && header.Get(inheritedHeader) == "true": // the VIP process has restarted, so send the state again
 		*s = session{}
 	default:
 		*s = session{desired, header.Get(versionHeader)}
@@ -153,7 +154,7 @@ func (c *Client) call(ctx context.Context, method, query string, body io.Reader)
 	if err != nil {
 		return reach.Observed{}, nil, fmt.Errorf("the VIP process does not answer: %w", errors.Unwrap(err)) // without the URL
 	}
-	defer func() { _ = res.Body.Close() }() // only read
+	defer func() { _ = res.Body.Close() }()
 	switch res.StatusCode {
 	case http.StatusOK:
 		observed, err := readObserved(res.Body)
@@ -168,7 +169,8 @@ func (c *Client) call(ctx context.Context, method, query string, body io.Reader)
 	return reach.Observed{}, nil, fmt.Errorf("the VIP process answers %d: %s", res.StatusCode, bytes.TrimSpace(text))
 }
 
-// unavailable publishes a failure with the routes that the kernel still has, so that they stay in use.
+// publishUnavailable reports that the VIP process is unreachable. It includes the routes that the kernel still has, so that they stay
+// in use.
 func (c *Client) unavailable(failure error) {
 	routes, err := c.installed()
 	if err != nil {
