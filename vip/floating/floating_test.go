@@ -17,7 +17,8 @@ func advance(d time.Duration) {
 	synctest.Wait()
 }
 
-// provider records the second at which each run of the hook started.
+// provider is a fake hosting provider. An Assigner calls its hook to have a virtual IP address (VIP) routed to this host. provider
+// records the second at which each call started.
 type provider struct {
 	began time.Time
 
@@ -48,6 +49,7 @@ func (p *provider) wantRuns(t *testing.T, want ...int) {
 	}
 }
 
+// startAssigner runs an Assigner on the host "a" for the VIPs "web" and "mail".
 func startAssigner(t *testing.T, hook Hook) *Assigner {
 	a := NewAssigner("a", []string{"web", "mail"}, hook, slog.New(slog.DiscardHandler))
 	go func() { _ = a.Run(t.Context()) }()
@@ -66,7 +68,7 @@ func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
 		p := &provider{began: time.Now(), err: errors.New("locked")}
 		a := startAssigner(t, p.hook)
 		a.Take("web")
-		a.Take("a VIP of BGP")
+		a.Take("a VIP of BGP") // not managed by the Assigner, and so ignored
 		advance(50 * time.Second)
 		wantAssignments(t, a.Assignments(), Assignment{VIP: "web", Owner: "a", State: Failing, Failures: 7, Error: "locked"})
 
@@ -77,6 +79,7 @@ func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
 	})
 }
 
+// A successful hook runs again after 10 s, and then every 5 minutes. Recheck restarts this schedule after 2 s.
 func TestASuccessfulHookIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{began: time.Now()}
@@ -95,6 +98,8 @@ func TestASuccessfulHookIsRepeated(t *testing.T) {
 	})
 }
 
+// The hook for "web" blocks until it is canceled. It must not delay the hook for "mail". When the host loses and retakes "web", the
+// result of the canceled run must not confirm the new ownership.
 func TestARunOfAnEarlierTenureConfirmsNothingAndBlocksNoOtherVIP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cancelled := make(chan struct{}, 2) // one for each run of web
@@ -151,6 +156,7 @@ func (g *fakeGroup) Ask(context.Context, string) ([]Assignment, error) {
 
 func (g *fakeGroup) Accept(string) { g.locked(func() { g.accepted++ }) }
 
+// While the hook of host b fails, the Watcher polls b and accepts the VIP's traffic once a second. Both stop after the first success.
 func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failing := Assignment{VIP: "web", Owner: "b", State: Failing, Failures: 1, Error: "locked"}

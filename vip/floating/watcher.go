@@ -11,32 +11,34 @@ import (
 )
 
 const (
-	// watchEvery is how often Run looks for new owners, and asks those whose hook has not succeeded yet.
+	// watchEvery is how often Run looks for new owners, and polls the owners whose hook has not succeeded yet.
 	watchEvery = time.Second
-	// awaitEvery is the same for Await, for which an administrator is waiting.
+	// awaitEvery is the polling interval of Await. It is shorter, because an administrator is waiting for the result.
 	awaitEvery = 200 * time.Millisecond
 )
 
-// Ownership says that another host owns a VIP. The term differs each time that a host takes the VIP.
+// Ownership records that another host owns a virtual IP address (VIP). Term changes each time that a host takes over the VIP.
 type Ownership struct {
 	VIP   string
 	Owner string
 	Term  uint32
 }
 
-// Group is what a Watcher needs from the rest of the process. Its methods are called from several goroutines.
+// Group gives a Watcher access to the other hosts. Its methods must be safe for concurrent use.
 type Group interface {
 	// OwnedElsewhere lists the floating VIPs that other hosts own.
 	OwnedElsewhere() []Ownership
 	// HasHook returns false if the host is known to have no hook.
 	HasHook(host string) bool
-	// Ask returns Assigner.Assignments of another host.
+	// Ask fetches the state of another host's hooks, as returned by its Assigner.Assignments.
 	Ask(ctx context.Context, host string) ([]Assignment, error)
 	// Accept makes this host accept traffic for a VIP during the next seconds, without owning it.
 	Accept(vip string)
 }
 
-// Watcher follows the hooks of other hosts. It sends nothing once all owners have confirmed their VIPs.
+// Watcher follows the progress of other hosts' hooks. A hook is the administrator's command that makes the hosting provider route a
+// VIP to its new owner. Until the hook has succeeded, the VIP is pending, and its traffic may still arrive at this host. The Watcher
+// sends no requests while all VIPs are confirmed.
 type Watcher struct {
 	group Group
 
@@ -44,7 +46,7 @@ type Watcher struct {
 	known map[Ownership]Assignment
 }
 
-// NewWatcher returns a watcher that knows nothing yet.
+// NewWatcher returns a Watcher, which starts polling when Run or Await is called.
 func NewWatcher(group Group) *Watcher { return &Watcher{group: group} }
 
 // Run keeps this host accepting the traffic of pending VIPs, until ctx ends.
@@ -95,7 +97,7 @@ type response struct {
 	err         error
 }
 
-// refresh asks each owner that has an unconfirmed VIP once.
+// refresh sends one request to each owner of an unconfirmed VIP, and accepts the traffic of the VIPs that are still pending.
 func (w *Watcher) refresh(ctx context.Context) {
 	known := map[Ownership]Assignment{}
 	responses := map[string]response{}
@@ -112,7 +114,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 				responses[o.Owner] = r
 			}
 			if ctx.Err() != nil {
-				return // the previous response says more than a cancelled request
+				return // keep the previous results instead of recording the cancellation
 			}
 			a = r.about(o)
 		}
@@ -124,13 +126,15 @@ func (w *Watcher) refresh(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for o, a := range w.known {
-		if _, current := known[o]; current && a.Confirmed { // Run and Await overlap, and the slower one has the older response
+		// Never undo a confirmation. Run and Await can refresh concurrently, and the slower call may hold an older response.
+		if _, current := known[o]; current && a.Confirmed {
 			known[o] = a
 		}
 	}
 	w.known = known
 }
 
+// assignmentOf extracts the state of one VIP from the owner's response.
 func (r response) about(o Ownership) Assignment {
 	if r.err != nil {
 		return Assignment{VIP: o.VIP, Owner: o.Owner, State: Unknown, Error: r.err.Error()}
@@ -139,7 +143,8 @@ func (r response) about(o Ownership) Assignment {
 		if a.VIP != o.VIP {
 			continue
 		}
-		if a.Confirmed { // the owner is not asked again, so a later failure would be shown for ever
+		// Hide a failure that came after the confirmation. The owner is not polled again, so that failure would be shown forever.
+		if a.Confirmed {
 			return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigned, Confirmed: true}
 		}
 		return a

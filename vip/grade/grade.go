@@ -1,5 +1,6 @@
-// Package grade defines the health grade of a host, and the facts that lower it. The daemon and the VIP process find the facts,
-// vip/speaker moves addresses by the result, and the commands, the metrics and the dashboard show it. See docs/design/0051-health-grade.md.
+// Package grade defines the health grade of a gateway host, and the facts (observed problems) that lower it. The daemon and the VIP
+// process detect the facts. vip/speaker moves virtual IP addresses to hosts with a better grade, and the commands, metrics and
+// dashboard display the grade. See docs/design/0051-health-grade.md.
 package grade
 
 import (
@@ -8,7 +9,7 @@ import (
 	"strings"
 )
 
-// Grade says how well a host can serve. The empty Grade is that of a host whose release does not report one.
+// Grade says how well a host can serve traffic. It is empty for a host whose release reports no grade.
 type Grade string
 
 // The grades, from the best to the worst.
@@ -31,7 +32,7 @@ func OfLevel(level int) Grade { return All()[min(level, Down.Level())] }
 // Fact names something about a host that lowers its grade.
 type Fact string
 
-// The facts. rules has the grade and the description of each.
+// These are the known facts. The function rules gives the grade and the description of each.
 const (
 	NoDaemon   Fact = "no-daemon"
 	Starting   Fact = "starting"
@@ -51,7 +52,8 @@ type rule struct {
 	message string
 }
 
-// rules may only grow at the end, because the position of a fact is its bit in the heartbeats.
+// rules returns the grade and the message of each fact. Add new rules only at the end, because a rule's index is its bit in the
+// heartbeats that hosts exchange.
 func rules() []rule {
 	return []rule{
 		{NoDaemon, Stale, "the daemon has not answered since the VIP process started"},
@@ -84,7 +86,7 @@ type Cause struct {
 	Detail string `json:"detail,omitempty"`
 }
 
-// Assessment is the health of one host: the grade of its worst fact, and all its facts. Its methods never change it.
+// Assessment is the health of one host: all its facts, and the grade of the worst fact. It is immutable.
 type Assessment struct {
 	// Grade is "current", "impaired", "stale" or "down".
 	Grade Grade `json:"grade"`
@@ -95,7 +97,7 @@ type Assessment struct {
 // Healthy returns the assessment of a host without any fault.
 func Healthy() Assessment { return Assessment{Grade: Current} }
 
-// With adds a fact, unless the assessment already has it. detail may be empty.
+// With returns a copy of the assessment that also has the given fact. detail may be empty.
 func (a Assessment) With(fact Fact, detail string) Assessment {
 	if a.Has(fact) {
 		return a
@@ -108,7 +110,7 @@ func (a Assessment) With(fact Fact, detail string) Assessment {
 	return Assessment{Grade: OfLevel(max(a.Grade.Level(), r.grade.Level())), Reasons: reasons}
 }
 
-// ruleOf treats a fact of a newer release as a minor impairment.
+// ruleOf returns the rule of a fact. An unknown fact, which may come from a newer release, gets the grade Impaired.
 func ruleOf(fact Fact) rule {
 	for _, r := range rules() {
 		if r.fact == fact {
@@ -126,7 +128,7 @@ func (a Assessment) Has(fact Fact) bool {
 // HasOnly reports whether the fact is the only reason.
 func (a Assessment) HasOnly(fact Fact) bool { return len(a.Reasons) == 1 && a.Reasons[0].Fact == fact }
 
-// IsFault is false for a host that is current, or only on its way there after a start.
+// IsFault reports whether the host has a real problem. It is false if the host is Current, or if its daemon is merely still starting.
 func (a Assessment) IsFault() bool {
 	return a.Grade.Level() > 0 && !a.HasOnly(NoDaemon) && !a.HasOnly(Starting)
 }

@@ -10,25 +10,29 @@ import (
 	"headgate/gateway/forward"
 )
 
-// Sticky reports whether the kernel keeps session affinity for a service, which may be nil.
+// HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
+// (peer). s may be nil.
 func Sticky(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
 
-// affinityMaps lead from a client to the address and to the port of its peer. nft 1.0.6 cannot load a rule that stores both at once.
+// affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.
+// There are two because nft 1.0.6 cannot load a rule that stores both in one map.
 func affinityMaps(s *forward.Service) [2]string {
 	return [2]string{name(s.Key, "affinity_address"), name(s.Key, "affinity_port")}
 }
 
-// beginRemember empties the chain that records each client's peer, so that the sets of its rules can be deleted.
+// clearAffinityChain empties the chain "remember", which records each client's backend. The maps that its rules use can then be deleted.
 func (t *table) beginRemember() {
 	if t.remember == nil {
 		t.remember = t.hook("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-20)
 	}
 }
 
-// endRemember fills it again. It runs after the translation, because "nft list" crashes on a rule that updates one map from another.
+// refillAffinityChain writes the rules of that chain again, if it was cleared. The chain runs after DNAT, and reads the chosen backend
+// from the packet. It cannot copy the backend from another map, because "nft list" crashes on such a rule.
 func (t *table) endRemember() {
 	rule := t.remember
-	if t.remember = nil; rule == nil {
+	t.remember = nil
+	if rule == nil {
 		return
 	}
 	write := func(s *forward.Service, address part) {
@@ -36,12 +40,15 @@ func (t *table) endRemember() {
 			return slices.Concat(t.ip(source, first), value, part{&expr.Dynset{SrcRegKey: first, SrcRegData: spare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity}})
 		}
 		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)), compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), address)
-		if clients := affinityMaps(s); Sticky(s) { // the protocol comes twice: nft does not list the match before a port
+		if clients := affinityMaps(s); Sticky(s) {
+			// The protocol is matched twice, because nft omits the match before a port when it lists the rule.
 			rule(match, ours(), update(clients[0], t.ip(destination, spare)), protocol(protocolOf(s.Key)), update(clients[1], port(destination, spare)))
 		}
-		rule(match, accept()) // also if the set is full
+		rule(match, accept()) // a separate rule, so that it also applies if the maps are full
 	}
+	// Skip the connections that were not translated.
 	rule(compare(masked(ct(expr.CtKeySTATUS), native(destinationNAT), native(0)), expr.CmpOpEq, native(0)...), accept())
+	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
 	wildcards := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
 		if key.Address.Addr().IsUnspecified() && Sticky(s.Service) {
@@ -60,7 +67,8 @@ func (t *table) endRemember() {
 	}
 }
 
-// unbind forgets the clients of peers that the service no longer has. The slots must be in the kernel already.
+// removeStaleBindings deletes the affinity entries that point to backends which the service no longer has. The service's new backends
+// must already be in the kernel.
 func (t *table) unbind(s *forward.Service) error {
 	var elements [2][]nftables.SetElement
 	peerOf := map[string]string{}
@@ -77,12 +85,12 @@ func (t *table) unbind(s *forward.Service) error {
 	for _, p := range s.Peers {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
-		peers[ip+port], peers[port] = true, true // a client may come between the two listings
+		peers[ip+port], peers[port] = true, true // a client that arrived between the two listings has only a port
 	}
 	for i, set := range affinityMaps(s) {
 		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return peers[peerOf[string(e.Key)]] })
 		for some := range slices.Chunk(stale, chunk) {
-			t.add(set, some...) // one may have expired meanwhile
+			t.add(set, some...) // add before deleting, because deleting an expired element would fail
 			for j := range some {
 				some[j].Val = nil
 			}

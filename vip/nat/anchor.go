@@ -16,11 +16,12 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// An anchor is a second, small table that belongs to a socket of this process, so "flush ruleset" skips it. The kernel translates known
-// connections as long as any table has a NAT chain; without one, the host would answer their packets with resets.
+// The anchor is a small nftables table that protects forwarded connections when the main table is lost, for example to "flush ruleset"
+// in a firewall reload. It is owned by a netlink socket of this process, so a flush skips it. The kernel keeps translating established
+// connections as long as any table has a NAT chain. Without one, the host would reset them.
 //
-// anchorName ends with a space, which nft prints but does not read. A saved rule set thus creates a table of its own, which ends with
-// the nft that loads it. Under the same name, the kernel would refuse the whole file.
+// anchorName deliberately ends with a space, which nft prints but drops when it reads the name. Loading a saved rule set therefore
+// creates a separate table, which disappears when nft exits. If the names were equal, the kernel would reject the whole file.
 const anchorName = "headgate_anchor "
 
 const vipSet = "vips"
@@ -31,8 +32,8 @@ func newAnchor(t *table) *table {
 	return &table{family: f, rest: t.rest}
 }
 
-// hold makes the anchor drop new connections that reach the host itself because the rules of their service are missing. Their clients
-// try again, which they would not do after a reset.
+// updateAnchor fills the anchor with the current service ports. While the main table is missing, new connections to these ports reach
+// the host itself, and the anchor drops them. The clients then retry, which they would not do after a reset.
 func (t *table) hold(services map[forward.Key]*forward.Service, n *Network) error {
 	if t.conn == nil {
 		if err := t.openAnchor(); err != nil {
@@ -42,7 +43,8 @@ func (t *table) hold(services map[forward.Key]*forward.Service, n *Network) erro
 	sets := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}
 	shared := map[netip.Addr]bool{}
 	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
-		if shared[a] = true; i < len(n.VIPs) && t.has(a) {
+		shared[a] = true
+		if i < len(n.VIPs) && t.has(a) {
 			sets[vipSet][string(a.AsSlice())] = true
 		}
 	}
@@ -70,14 +72,17 @@ func (t *table) openAnchor() (err error) {
 	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService)})
 	t.addSet(&nftables.Set{Name: kernelSet + anyAddress, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService)})
 	rule := t.hook("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-20)
-	rule(state(expr.CtStateBitNEW), in(t.key(destination), kernelSet), drop()) // asking for the state keeps connection tracking on
+	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
+	rule(state(expr.CtStateBitNEW), in(t.key(destination), kernelSet), drop())
+	// For a service on the wildcard address, drop only connections to a virtual IP address for which no local program listens.
 	rule(notIn(portKey(destination, first), kernelSet+anyAddress), accept())
 	rule(hasSocket(), accept())
 	rule(in(t.ip(destination, first), vipSet), drop())
 	return nil
 }
 
-// addOwnedTable needs Linux 5.13. The library cannot set the flags of a table.
+// addOwnedTable creates the anchor with the owner flag, which needs Linux 5.13. It sends raw netlink messages, because the nftables
+// library cannot set table flags.
 func (t *table) addOwnedTable() error {
 	const owner = 2 // NFT_TABLE_F_OWNER
 	batch := func(kind netlink.HeaderType) netlink.Message {

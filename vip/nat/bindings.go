@@ -12,7 +12,8 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Binding is the peer that session affinity has chosen for a client. While it comes or goes, address or port may be missing.
+// Binding is a session affinity entry: the backend (Peer) that a client is tied to. The address and the port are stored in separate
+// nftables maps, so one of them may be missing while the entry is being created or is expiring.
 type Binding struct {
 	Peer netip.AddrPort
 	Left time.Duration
@@ -27,7 +28,8 @@ func familyOf(s *forward.Service) family {
 	panic("a service without an address has passed its check")
 }
 
-// Bindings reads those of a service, by client. It may run beside the methods of Rules.
+// Bindings reads the bindings of a service from the kernel, by client IP. It calls yield regularly during a long listing. It may run
+// concurrently with the methods of Rules.
 func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
@@ -54,17 +56,20 @@ func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
 	return all, nil
 }
 
-// Rebinding leads a client to a peer. From is what Bindings has said of it.
+// Rebinding changes the backend of a client. From is the current backend as Bindings has returned it, or zero for a new client.
 type Rebinding struct {
 	Client   netip.Addr
 	From, To netip.AddrPort
 }
 
-// MaxRebindings fit into one transaction.
+// MaxRebindings is the number of rebindings that fit into one transaction.
 const MaxRebindings = chunk
 
-// Rebind writes bindings, except to peers that the service does not have. They get its whole time-out: packets renew a binding to
-// that, and nft cannot load a saved element that has more time left than it began with. It must not run beside Apply.
+// Rebind writes bindings to the kernel, and skips those whose new backend does not belong to the service. It must not run concurrently
+// with Rules.Apply.
+//
+// Each binding gets the service's full affinity timeout. Packets renew a binding to the full timeout anyway, and nft cannot load a
+// saved element whose remaining time exceeds its initial timeout.
 func Rebind(s *forward.Service, list []Rebinding, rest func()) (err error) {
 	t := table{family: familyOf(s), rest: rest}
 	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.enlarge)); err != nil {
@@ -88,14 +93,14 @@ func Rebind(s *forward.Service, list []Rebinding, rest func()) (err error) {
 			}
 			next = append(next, nftables.SetElement{Key: key, Val: halves(r.To)[i], Timeout: s.Affinity})
 		}
-		t.add(set, old...) // one may have expired meanwhile
+		t.add(set, old...) // add before deleting, because deleting an expired element would fail
 		t.delete(set, keys...)
 		t.change(add, set, next)
 	}
 	return t.commit()
 }
 
-// halves are the values of a peer in the affinityMaps, or nil.
+// encodeBackend returns a backend's values for the address map and the port map. A missing address or port yields nil.
 func halves(peer netip.AddrPort) [2][]byte {
 	if peer.Port() == 0 {
 		return [2][]byte{peer.Addr().AsSlice()}

@@ -11,23 +11,27 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Totals count over all services.
+// Totals holds the counters that cover all TCP and UDP services which the kernel forwards.
 type Totals struct {
-	// Unprotected connections came to a shared address, but got the host's address as source: a failover cuts them.
+	// Unprotected counts connections to a virtual IP address that got this host's own address as their NAT source. A failover breaks them.
 	Unprotected uint64 `json:"unprotected"`
-	// Uncopied TCP connections arrived in mid-stream without a copy. They survive only if the hash leads to their peer and port.
+	// Uncopied counts TCP connections that arrived in mid-stream without a conntrack entry replicated from another host. They survive
+	// only if this host happens to choose the same backend and source port.
 	Uncopied uint64 `json:"uncopied"`
-	// Unrecorded packets of direct return found the flow table of their port full. A change of nodes may cut their connections.
+	// Unrecorded counts packets with direct server return that found their port's flow table full. Their connections may break when the
+	// set of nodes changes.
 	Unrecorded uint64 `json:"unrecorded,omitempty"`
-	// Blocked counts first packets that another table dropped in the forward hook, and Passed the others.
+	// Blocked counts the first packets of connections that a firewall dropped in the forward hook. Passed counts those that it let through.
 	Blocked uint64 `json:"blocked"`
 	Passed  uint64 `json:"passed"`
 }
 
-// Totals reads the counters of the tables. Missing ones count as 0.
+// Totals reads the counters of the IPv4 and IPv6 tables, and adds them up. A missing counter counts as 0.
 func (r *Rules) Totals() (sum Totals) {
 	for _, t := range r.tables {
-		offered, passed := t.counter(offeredCounter), t.counter(passedCounter) // in this order, a packet between the two is not blocked
+		// offered counts packets before the firewalls, and passed after them. Read offered first, so that a packet which arrives between the
+		// two reads is not taken for a blocked one.
+		offered, passed := t.counter(offeredCounter), t.counter(passedCounter)
 		t.passage.note(offered, passed, time.Now())
 		sum.Blocked += offered - min(offered, passed)
 		sum.Passed += passed
@@ -46,7 +50,8 @@ func (t *table) counter(name string) (packets uint64) {
 	return packets
 }
 
-// Figures reads the counters of the services. It needs no Rules, and so delays no change.
+// Figures reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the rules. It
+// calls yield regularly during a long listing.
 func Figures(rest func()) (map[forward.Key]forward.Figures, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
@@ -68,6 +73,7 @@ func Figures(rest func()) (map[forward.Key]forward.Figures, error) {
 	return all, nil
 }
 
+// withCounter returns figures with the field for the named counter filled in.
 func withCounter(f forward.Figures, what string, counter nfnetlink.Attributes) forward.Figures {
 	packets := counter.At(unix.NFTA_COUNTER_PACKETS).Number()
 	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()

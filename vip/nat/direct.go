@@ -16,38 +16,48 @@ import (
 	"headgate/vip/dsr"
 )
 
-// With direct return, the priority of a packet holds the hash of its flow, and its mark the number of its node. nft 1.0.6 can load neither
-// a key of two IPv6 addresses, nor one from the header that an ICMP error quotes.
+// This file writes the nftables rules for direct server return (DSR). Instead of translating a client's packet, they send a duplicate
+// of it to a Kubernetes node, and drop the original. The node responds to the client directly. A flow table for each port remembers
+// the node of each flow.
+//
+// The rules use two packet fields as variables: the priority holds the hash of the flow, and the mark holds the number of the node.
+// The flow table is keyed by that hash, because nft 1.0.6 can load neither a key with two IPv6 addresses nor a key from the header
+// inside an ICMP error.
 const (
-	// directMap leads from a port to its chain "known".
+	// directMap is the verdict map from a service port to its chain "known".
 	directMap = "direct"
-	// A flow is forgotten after these times without a packet. openTimeout is longer than the default keep-alive of TCP.
+	// These are the idle timeouts in the flow table, for open TCP connections, for opening or closing ones, and for UDP. openTimeout is
+	// longer than TCP's default keepalive time.
 	openTimeout, briefTimeout, udpTimeout = 3 * time.Hour, dsr.BriefTimeout, 2 * time.Minute
-	// directHops bounds how often a packet returns from a node that does not serve the address. It is even, so that this host drops the
-	// packet in the end: the node would send an ICMP error, which ends a handshake.
+	// directHops caps the hop limit, because a node that does not serve the address sends the packet back. The number is even, so that
+	// this host finally drops the looping packet. The node would instead send an ICMP error, which aborts the client's handshake.
 	directHops = 16
-	// A copy has one of these priorities: mayFragment if its original did not have the flag DF, which the kernel sets in each copy.
+	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
+	// that the original did not have that flag.
 	copied, mayFragment = 0x68680000, 0x68680001
 )
 
-// directChains are those of a port; each goes only to earlier ones.
+// directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list.
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
 // directPort writes the rules of one port.
 type directPort struct {
 	*table
 	*forward.Service
+	// ready names the set of nodes that accept new flows. slots names the map from hash buckets (slots) to nodes.
 	ready, slots string
 	slotCount    int
 }
 
 func (p directPort) named(what string) string { return name(p.Key, what) }
 
+// newChain creates or empties one of the port's chains, and returns a function that appends a rule to it.
 func (p directPort) rules(what string) func(...part) {
 	return p.chain(&nftables.Chain{Name: p.named(what)})
 }
 
-// writeDirect writes the chains of direct return or removes them, and returns their sets. screen is the chain that leads there.
+// writeDirect writes the DSR chains of a service, or removes them if the service has no DSR. It returns the names of the sets in use.
+// addToScreen appends a rule to the service's filter chain, which gets the jump to the DSR chains.
 func (t *table) writeDirect(s *forward.Service, screen func(...part)) []string {
 	if s.Direct == nil {
 		t.eraseDirect(s.Key)
@@ -67,7 +77,8 @@ func (t *table) writeDirect(s *forward.Service, screen func(...part)) []string {
 	return sets
 }
 
-// eraseDirect removes the chains of a port, if it has any. Nothing but the chains of writeDirectHooks may lead there.
+// eraseDirect removes the DSR chains of a port, if it has any. The caller must have removed all jumps to them, except for those that
+// writeDirectHooks has written.
 func (t *table) eraseDirect(k forward.Key) {
 	if !slices.Contains(t.services[k].sets, name(k, flowsMap)) {
 		return
@@ -79,7 +90,7 @@ func (t *table) eraseDirect(k forward.Key) {
 	delete(t.direct, k)
 }
 
-// removeChain also works if there is none.
+// removeChain deletes a chain. It creates the chain first, because deleting a missing chain would fail.
 func (t *table) removeChain(c *nftables.Chain) {
 	t.chain(c)
 	t.conn.DelChain(&nftables.Chain{Table: t.table, Name: c.Name})
@@ -106,19 +117,20 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	return []string{p.named(flowsMap), p.named("closing"), p.ready, p.slots}
 }
 
-// bySlot finds the node of a flow that nobody knows.
+// nodeBySlot chooses the node for a new flow from its hash.
 func (p directPort) bySlot(c clientFields) part {
 	return append(p.slotHash(p.Service, c, p.slotCount), nodeIn(p.slots)...)
 }
 
-// nodeIn matches if a map has the hash, and marks the packet for that node.
+// lookupNode matches if the named map has the packet's hash, and stores the resulting node in the packet mark.
 func nodeIn(name string) part {
 	return setMeta(expr.MetaKeyMARK, mapped(meta(expr.MetaKeyPRIORITY, first), name, first))
 }
 
 func (p directPort) isReady() part { return in(meta(expr.MetaKeyMARK, first), p.ready) }
 
-// record creates an entry of the flow table, or gives it another time-out. It changes no node, and does not match if the table is full.
+// recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
+// full, the rest of the rule is skipped.
 func (p directPort) record(timeout time.Duration) part {
 	return p.entry(&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
 }
@@ -133,11 +145,12 @@ func (p directPort) entry(d *expr.Dynset) part {
 	return slices.Concat(meta(expr.MetaKeyPRIORITY, first), meta(expr.MetaKeyMARK, spare), part{d})
 }
 
+// changeClosingSet adds the flow to the set of connections that have seen a FIN or a reset, or deletes it from that set.
 func (p directPort) closing(operation uint32, timeout time.Duration) part {
 	return append(meta(expr.MetaKeyPRIORITY, first), &expr.Dynset{SrcRegKey: first, SetName: p.named("closing"), Operation: operation, Timeout: timeout})
 }
 
-// writeSend writes the chains for a packet that has the mark of its node and the hash of its flow.
+// writeSend writes the chains for a packet whose node and hash are known. "send" records the flow, and "hand_over" sends the duplicate.
 func (p directPort) writeSend() {
 	rule := p.rules("hand_over")
 	hops := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopsAt(), Len: 1}}
@@ -160,7 +173,8 @@ func (p directPort) writeSend() {
 		rule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// An entry always begins with the long time-out, because nft cannot load one that has more time left than it began with.
+		// Create an entry with the long timeout, and only then shorten it. nft cannot load a saved entry whose remaining time exceeds its
+		// initial timeout.
 		rule(tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0), p.closing(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
 		rule(in(meta(expr.MetaKeyPRIORITY, first), p.named("closing")), p.record(openTimeout), p.record(briefTimeout),
 			p.closing(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
@@ -177,7 +191,7 @@ func (p directPort) idleTimeout() time.Duration {
 	return openTimeout
 }
 
-// flagsOffset is that of the flags and the fragment offset in the header of IPv4.
+// flagsOffset is the position of the flags and the fragment offset in the IPv4 header.
 const flagsOffset = 6
 
 func (f family) hopsAt() uint32 {
@@ -187,11 +201,11 @@ func (f family) hopsAt() uint32 {
 	return 7
 }
 
-// writeKnown writes the short way, which runs before connection tracking.
+// writeKnown writes the fast path for flows that are in the flow table. It runs before connection tracking.
 func (p directPort) writeKnown() {
 	rule := p.rules("known")
 	if p.Restricted {
-		rule(notIn(p.ip(source, first), p.named("sources")), accept()) // the screen drops it
+		rule(notIn(p.ip(source, first), p.named("sources")), accept()) // the service's filter chain drops it later
 	}
 	if p.Transport == model.TCP {
 		rule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), nodeIn(p.named(flowsMap)), goTo(p.named("send")))
@@ -200,7 +214,8 @@ func (p directPort) writeKnown() {
 	}
 }
 
-// writeUnknown writes the chain that picks a node. It returns for clients on this host, and for flows that began on the other path.
+// writeUnknown writes the chain that picks a node. It tries the flow table, then the pins (flows that the gateway hosts have tied to a
+// node), and then the hash. The chain returns for clients on this host, and for connections that began with NAT.
 func (p directPort) writeUnknown() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
 	rule := p.rules("direct")
@@ -212,7 +227,8 @@ func (p directPort) writeUnknown() {
 	var opens part
 	if p.Transport == model.TCP {
 		opens = syn(expr.CmpOpEq)
-		for _, table := range []string{p.named(flowsMap), p.named(pinsMap)} { // a connection stays with its node, ready or not
+		// a connection stays on its node, even if that is not ready
+		for _, table := range []string{p.named(flowsMap), p.named(pinsMap)} {
 			rule(syn(expr.CmpOpNeq), nodeIn(table), send)
 		}
 		rule(opens, p.closing(dynsetDelete, 0))
@@ -232,7 +248,7 @@ func (p directPort) writeUnknown() {
 	pick(p.bySlot(p.sender()))
 }
 
-// writeError writes the chain that finds the node whose packet an ICMP error quotes.
+// writeError writes the chain that passes an ICMP error to the node which sent the packet quoted in the error.
 func (p directPort) writeError() {
 	rule := p.rules("error")
 	handOver := goTo(p.named("hand_over"))

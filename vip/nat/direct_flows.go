@@ -22,27 +22,28 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// These maps of a port with direct return outlive changes and restarts.
+// With direct server return (DSR), each service port has these nftables maps, which say to which Kubernetes node a flow goes. A node
+// is represented by a number, its mark. The maps survive rule changes and restarts.
 const (
-	flowsMap = "flows" // from a hash to a mark; packets write it
-	pinsMap  = "pins"  // likewise; vip/dsr decides what it holds
-	nodesMap = "nodes" // from a mark to an address. It never shrinks, because connections stay with nodes that get no new ones.
+	flowsMap = "flows" // flow hash to mark; filled by the rules as packets pass
+	pinsMap  = "pins"  // flow hash to mark; overrides that vip/dsr shares between the hosts
+	nodesMap = "nodes" // mark to node address; never shrinks, because removed nodes may still have connections
 )
 
-// directState is what the maps of a port hold.
+// directState mirrors the contents of a port's nodesMap and pinsMap.
 type directState struct {
 	marks map[netip.Addr]uint32
 	pins  *dsr.Pins
 }
 
-// Pin sets the pins that Apply writes.
+// SetPins sets the pins that the next Apply writes.
 func (r *Rules) Pin(pins map[forward.Key]*dsr.Pins) {
 	for _, t := range r.tables {
 		t.pins = pins
 	}
 }
 
-// writePins comes before write, and also gives each node a mark.
+// writePins updates the service's pinsMap, and assigns a mark to each node. It must run before the service's rules are written.
 func (t *table) writePins(s *forward.Service) {
 	if s.Direct == nil {
 		return
@@ -72,13 +73,16 @@ func (t *table) writePins(s *forward.Service) {
 	}
 	t.delete(name, deleted...)
 	for some := range slices.Chunk(added, maxWeight) {
-		if t.add(name, some...); t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil { // new sets come in one transaction with their chains
+		t.add(name, some...)
+		// Commit in between only if the port already has DSR. New maps must be committed together with their chains.
+		if t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil {
 			t.err = cmp.Or(t.err, t.commitIfFull())
 		}
 	}
 	state.pins = pins
 }
 
+// initDirectState creates a port's nodesMap and an empty pinsMap. It adopts the marks that are already in the kernel.
 func (t *table) openDirect(k forward.Key) *directState {
 	state := &directState{marks: map[netip.Addr]uint32{}}
 	nodes, err := t.nodes(k)
@@ -93,8 +97,10 @@ func (t *table) openDirect(k forward.Key) *directState {
 	return state
 }
 
-// markOf returns 0, which leads nowhere, once all marks are taken. A mark reads the same in both byte orders: the library cannot tell nft
-// the order of a map's values, so a saved rule set has them reversed.
+// markOf returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
+//
+// Each mark is a palindrome of four bytes, such as 0x01000001. The library cannot declare the byte order of a map's values, so a rule
+// set that nft has saved has them reversed.
 func (t *table) markOf(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
@@ -108,7 +114,7 @@ func valueOf(element nfnetlink.Attributes) nfnetlink.Attributes {
 	return element.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
 }
 
-// nodes reads the nodes of a port by their marks.
+// readNodes reads a port's nodesMap from the kernel.
 func (t *table) nodes(k forward.Key) (map[uint32]netip.Addr, error) {
 	nodes := map[uint32]netip.Addr{}
 	return nodes, t.elements(name(k, nodesMap), func(key, e nfnetlink.Attributes) {
@@ -127,7 +133,8 @@ func (t *table) flowsIn(k forward.Key, what string) (list []dsr.Flow, err error)
 	return list, err
 }
 
-// DirectFlows reads the flow table of a port with direct return. It may run beside the methods of Rules.
+// DirectFlows reads the flow table of a DSR port, and calls yield regularly while it does. It may run concurrently with the methods of
+// Rules.
 func DirectFlows(k forward.Key, rest func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
@@ -166,7 +173,8 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	return ports, errors.Join(errs...)
 }
 
-// CanCopy says why the kernel cannot hand packets of that address's family to nodes. It leaves nothing behind.
+// CheckDupSupport returns an error if the kernel lacks the nftables statement dup, which DSR needs, for the family of an address. It
+// tests this in a temporary table.
 func CanCopy(like netip.Addr) error {
 	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(like, 0)}})
 	conn := new(nftables.Conn)

@@ -13,7 +13,9 @@ import (
 	"headgate/vip/drain"
 )
 
-// directHooks are the base chains, which exist only while a port has direct return. Fragments are joined before the first.
+// directHooks returns the base chains for direct server return (DSR), which exist only while some port uses DSR. known is the fast
+// path for known flows, and runs after the reassembly of fragments. errors passes ICMP errors to the right node. copies cleans up the
+// duplicates of client packets that are sent to the nodes.
 func directHooks() (known, errors, copies *nftables.Chain) {
 	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
@@ -22,9 +24,11 @@ func directHooks() (known, errors, copies *nftables.Chain) {
 		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
 }
 
-// unhookDirect removes all that leads to the chains of ports, but for their screens. Those serve all packets until writeDirectHooks has run.
+// unhookDirect removes the jumps from the base chains to the ports' chains, so that those chains can be deleted. Until
+// writeDirectHooks restores the jumps, all packets take the slower path through each service's filter chain.
 func (t *table) unhookDirect() {
-	if t.directChanged = true; t.directUnhooked {
+	t.directChanged = true
+	if t.directUnhooked {
 		return
 	}
 	t.directUnhooked = true
@@ -35,6 +39,7 @@ func (t *table) unhookDirect() {
 	t.conn.FlushSet(t.set(directMap))
 }
 
+// writeDirectHooks rewrites the base chains if the set of DSR ports has changed, or removes them if no such port is left.
 func (t *table) writeDirectHooks() {
 	if !t.directChanged {
 		return
@@ -52,10 +57,12 @@ func (t *table) writeDirectHooks() {
 	t.writeErrorHook(t.chain(errors))
 
 	rule := t.chain(copies)
+	// A duplicate is recognized by its priority. Restore its DF flag, and clear the mark and the priority, which the rules used as variables.
 	priority := meta(expr.MetaKeyPRIORITY, first)
 	rule(compare(priority, expr.CmpOpNeq, native(copied)...), compare(priority, expr.CmpOpNeq, native(mayFragment)...), accept())
 	if t.unspecified.Is4() {
-		const checksumAt = 10 // the newest kernels skip this rule: they let none write the flags
+		const checksumAt = 10
+		// The newest kernels skip this rule, because they do not allow writing the IP flags.
 		rule(compare(priority, expr.CmpOpEq, native(mayFragment)...), constant(0, 0), part{&expr.Payload{
 			OperationType: expr.PayloadWrite, SourceRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumAt,
@@ -66,8 +73,8 @@ func (t *table) writeDirectHooks() {
 
 func (t *table) writeKnownHook(rule func(...part)) {
 	rule(dispatch(t.key(destination), directMap))
-	// A node answers a probe from the service address. vip/pathprobe has read the answer by now. The host that owns the address would
-	// drop it later anyway, but with log_martians it would log each one.
+	// Drop the SYN-ACK with which a node responds to this host's probe. vip/pathprobe has already read it. Its source is the service
+	// address, so the host that has this address would drop it later anyway, but would log it if log_martians is on.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, first), expr.CmpOpNeq, native(loopbackIndex)...)
 	rule(synAck, in(t.key(source), kernelSet), notLoopback, local(source, expr.CmpOpEq), drop())
@@ -76,7 +83,8 @@ func (t *table) writeKnownHook(rule func(...part)) {
 // loopbackIndex is the index of the interface lo in every network namespace.
 const loopbackIndex = 1
 
-// writeErrorHook also fills directMap. Errors about connections that the kernel tracks are not ours.
+// writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports, and also fills directMap. The chain skips errors that
+// belong to a tracked connection, because DSR connections are not tracked.
 func (t *table) writeErrorHook(rule func(...part)) {
 	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {
@@ -98,14 +106,16 @@ func (t *table) writeErrorHook(rule func(...part)) {
 	t.add(directMap, elements...)
 }
 
-// quote is one layout of the packet in an ICMP error.
+// quotedPacket describes one possible header layout of the original packet inside an ICMP error.
 type quote struct {
-	// matches if the packet has this layout, and came from the port.
-	matches  part
+	// matches tests that the original packet has this layout, and was sent from the service port.
+	matches part
+	// receiver loads the original packet's destination, which is the client.
 	receiver clientFields
 }
 
-// quotes leaves out packets with IP options, and with other extension headers than that of a fragment.
+// quotedPackets returns the supported layouts for a service port. Packets with IPv4 options, or with IPv6 extension headers other than
+// the fragment header, are not supported.
 func (f family) quotes(k forward.Key) []quote {
 	const icmpBytes, fragmentBytes, protocol4At, protocol6At = 8, 8, 9, 6
 	load := func(offset, length, register uint32) part {

@@ -5,19 +5,20 @@ import (
 	"time"
 )
 
-// dropMemory is how long a dropped packet says something about the firewall.
+// dropWindow is how long a drop is reported after it has happened.
 const dropMemory = time.Minute
 
-// Drops are the first packets of one address family that another table has dropped in the forward hook within the last minute.
+// Drops reports that, within the last minute, a firewall on this host has dropped new connections that the kernel should have
+// forwarded to a service. It covers one address family.
 type Drops struct {
-	// Family is its unspecified address.
+	// Family is 0.0.0.0 for IPv4, and :: for IPv6.
 	Family netip.Addr `json:"family"`
 	Last   time.Time  `json:"last"`
-	// InARow counts those since a packet has passed. It is 0 while some pass.
+	// InARow counts the drops since a connection last got through. It is 0 while some connections get through.
 	InARow uint64 `json:"inARow"`
 }
 
-// String has no figures, so that it stays the same while the firewall does.
+// String describes the problem. It contains no numbers, so that the message stays the same while the problem lasts.
 func (d Drops) String() string {
 	family := "IPv4"
 	if d.Family.Is6() {
@@ -26,7 +27,7 @@ func (d Drops) String() string {
 	return "a firewall of this host drops the connections to TCP and UDP services over " + family
 }
 
-// Drops is as new as the last call of Totals.
+// Drops returns the recent drops, as of the last time that Totals read the counters.
 func (r *Rules) Drops() (list []Drops) {
 	for _, t := range r.tables {
 		if p := t.passage; time.Since(p.last) < dropMemory {
@@ -36,18 +37,19 @@ func (r *Rules) Drops() (list []Drops) {
 	return list
 }
 
-// passage follows the counters before and after the firewalls, to detect drops.
+// dropDetector compares two counters of the first packets of connections: offered is counted before the firewalls, and passed after them.
 type passage struct {
 	begun                    bool
 	offered, passed, blocked uint64
 	inARow                   uint64
-	last                     time.Time // of a drop
+	last                     time.Time
 }
 
-// note takes a reading. A packet between the readings of the two counters makes blocked too low, so only a new maximum is a drop.
+// update processes a new reading of the counters. A packet that arrives between the two reads makes their difference temporarily too
+// low, so only a new maximum of the difference counts as a drop.
 func (p *passage) note(offered, passed uint64, now time.Time) {
 	blocked := offered - min(offered, passed)
-	if !p.begun || offered < p.offered { // the counters outlive the process, and a flush resets them
+	if !p.begun || offered < p.offered { // set a new baseline at startup, or after a flush has reset the counters
 		*p = passage{begun: true, offered: offered, passed: passed, blocked: blocked}
 		return
 	}

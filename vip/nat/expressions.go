@@ -12,14 +12,14 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// family is what differs between IPv4 and IPv6.
+// family holds the parameters that differ between the IPv4 and the IPv6 rules.
 type family struct {
 	table       *nftables.Table
 	address     nftables.SetDatatype
-	sourceAt    uint32 // in the header; the destination follows
-	icmp        byte
-	unreachable uint8 // the code for "port unreachable"
-	loopback    []byte
+	sourceAt    uint32 // of the source address in the IP header; the destination follows it
+	icmp        byte   // the protocol number of ICMP or ICMPv6
+	unreachable uint8  // the code for "port unreachable"
+	loopback    []byte // the leading bytes of a loopback address
 	unspecified netip.Addr
 }
 
@@ -32,19 +32,21 @@ func families() []family {
 
 func (f family) has(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.Bytes) }
 
-// part is a piece of a rule. Each loads what it needs, from the first register on.
+// part is a fragment of an nftables rule, such as a match or an action. The functions in this file build parts, and a rule is their
+// concatenation. By convention, a part loads its value into regFirst, where the next part finds it. For example,
+// inSet(f.loadIP(source, regFirst), "clients") is "ip saddr @clients".
 type part = []expr.Any
 
 const (
 	first = unix.NFT_REG32_00
-	// spare lies behind an address and a port.
+	// regSpare holds a second value. It leaves room for an IPv6 address and a port from regFirst on.
 	spare = unix.NFT_REG32_08
 )
 
-// second is the register behind an address in the first.
+// regAfterAddress returns the register that follows an address in regFirst. Each register has 4 bytes.
 func (f family) second() uint32 { return first + f.address.Bytes/4 }
 
-// end is the source or the destination of a packet.
+// packetEnd selects the source or the destination of a packet.
 type end uint32
 
 const source, destination end = 0, 1
@@ -57,11 +59,12 @@ func port(e end, register uint32) part {
 	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2 * uint32(e), Len: 2}}
 }
 
-// portKey loads "protocol . port", and key "address . protocol . port".
+// loadPortKey loads the set key "protocol . port".
 func portKey(e end, register uint32) part {
 	return append(meta(expr.MetaKeyL4PROTO, register), port(e, register+1)...)
 }
 
+// loadServiceKey loads the set key "address . protocol . port".
 func (f family) key(e end) part { return append(f.ip(e, first), portKey(e, f.second())...) }
 
 func meta(key expr.MetaKey, register uint32) part {
@@ -98,10 +101,12 @@ func notIn(value part, set string) part {
 	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: set, Invert: true}})
 }
 
+// lookupInMap matches if the named map has the value as a key, and loads the result into register.
 func mapped(value part, name string, register uint32) part {
 	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: name, DestRegister: register, IsDestRegSet: true}})
 }
 
+// dispatch applies the verdict that a verdict map has for the value.
 func dispatch(value part, name string) part { return mapped(value, name, unix.NFT_REG_VERDICT) }
 
 func protocol(number byte) part {
@@ -110,7 +115,7 @@ func protocol(number byte) part {
 
 const finFlag, synFlag, resetFlag, ackFlag = 0x01, 0x02, 0x04, 0x10
 
-// syn matches TCP packets that open a connection, or with CmpOpNeq those that do not.
+// syn matches the TCP packets that open a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
 func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
 
 func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
@@ -123,9 +128,10 @@ func state(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
 
 func reply() part { return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 1) }
 
-// destinationNAT is IPS_DST_NAT.
+// destinationNAT is the conntrack status bit IPS_DST_NAT.
 const destinationNAT = 1 << 5
 
+// isServiceFlow matches the connections that these rules have translated to a service's backend.
 func ours() part {
 	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
 }
@@ -138,12 +144,13 @@ func setFlowMark(mask, bits uint32) part {
 	return append(masked(ct(expr.CtKeyMARK), native(^mask), native(bits)), &expr.Ct{Key: expr.CtKeyMARK, Register: first, SourceRegister: true})
 }
 
+// isLocal matches if the source or destination is an address of this host when op is CmpOpEq, and if it is not when op is CmpOpNeq.
 func local(e end, op expr.CmpOp) part {
 	return compare(part{&expr.Fib{Register: first, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op, native(unix.RTN_LOCAL)...)
 }
 
-// bridged matches frames that a bridge passes from port to port, which br_netfilter shows to the forward hook. It gives them the packet
-// type "host", so only their destination distinguishes them from routed packets.
+// bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
+// the packet type "host" like routed packets, so only their destination MAC address distinguishes them.
 func bridged() part {
 	const oifKind, hardwareBytes = 27, 6 // NFT_META_OIFKIND
 	hardware := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
@@ -151,7 +158,7 @@ func bridged() part {
 		compare(meta(expr.MetaKeyIIFTYPE, first), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...), notIn(hardware, hardwareSet))
 }
 
-// interfaceText is the name or the kind of an interface, as the kernel loads it.
+// interfaceText pads the name or kind of an interface to the fixed length with which the kernel compares it.
 func interfaceText(text string) []byte {
 	padded := make([]byte, unix.IFNAMSIZ)
 	copy(padded, text)

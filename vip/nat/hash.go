@@ -9,9 +9,11 @@ import (
 	"headgate/vip/dsr"
 )
 
-// clientFields say where a packet names its client.
+// clientFields holds the nftables expressions that load a client's address and port from a packet. If port is nil, only the address is
+// hashed.
 type clientFields struct{ address, port part }
 
+// sender returns the fields for a packet that the client has sent.
 func (f family) sender() clientFields {
 	return clientFields{f.ip(source, first), port(source, f.second())}
 }
@@ -22,22 +24,27 @@ func setMeta(key expr.MetaKey, value part) part {
 
 func constant(value ...byte) part { return part{&expr.Immediate{Register: first, Data: value}} }
 
-// hash puts a hash of the client into the priority of the packet. nft cannot load a saved rule that looks a bare hash up, and the priority
-// gives it a type.
+// hash returns the expressions that compute a hash of the client in the range [offset, offset+modulus), and store it in the packet's
+// priority field. Later expressions use that field as a map key. The detour gives the hash a data type: nft cannot load a saved rule
+// that looks up an untyped hash.
 func (f family) hash(c clientFields, modulus, offset uint32) part {
 	length := f.address.Bytes
 	if c.port != nil {
-		length += 4
+		length += 4 // the port fills a whole register
 	}
 	return setMeta(expr.MetaKeyPRIORITY, slices.Concat(c.address, c.port, part{&expr.Hash{SourceRegister: first, DestRegister: first, Length: length, Modulus: modulus, Seed: seed, Offset: offset}}))
 }
 
+// flowHash identifies a flow by a 31-bit hash of the client's address and port.
 func (f family) flowHash(c clientFields) part { return f.hash(c, dsr.ClientBit, 0) }
 
+// clientHash identifies a client for session affinity by its address. Its top bit is set, so it never equals a flowHash.
 func (f family) clientHash(c clientFields) part {
 	return f.hash(clientFields{address: c.address}, dsr.ClientBit, dsr.ClientBit)
 }
 
+// slotHash selects one of a service's slots, the hash buckets that map to its backends. With session affinity it ignores the port, so
+// that all connections of a client get the same slot.
 func (f family) slotHash(s *forward.Service, c clientFields, slots int) part {
 	if s.Affinity > 0 {
 		c.port = nil

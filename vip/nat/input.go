@@ -15,31 +15,34 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Connections to the proxy and the stream process pass the input hook. Two sets remember their ports on service addresses, before the
-// firewalls and after them.
+// Connections to local processes, such as nginx, pass the input hook, where a firewall may drop them. To detect that, two nftables
+// sets record the destination ports of new connections to service addresses: one set before the firewalls, and one after them.
 const (
 	offeredPorts = "ports_before_firewall"
 	passedPorts  = "ports_after_firewall"
 	portMemory   = 5 * time.Minute
 )
 
-// notePort is for chains of the type nat, which see only the first packet of a connection.
+// recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
+// nat, which see only the first packet of a connection.
 func (t *table) notePort(set string) part {
 	return slices.Concat(in(t.ip(destination, first), pooledSet), syn(expr.CmpOpEq), local(source, expr.CmpOpNeq), port(destination, first),
 		part{&expr.Dynset{SrcRegKey: first, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portMemory}})
 }
 
+// writeInput creates both sets, and the chain that records the ports after the firewalls.
 func (t *table) writeInput() {
 	for _, set := range []string{offeredPorts, passedPorts} {
 		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: 1<<16 - 1})
 	}
 	rule := t.hook("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	rule(t.notePort(passedPorts))
+	// These connections are not replicated to other hosts, so they need only the basic conntrack events.
 	t.report(rule, loggedEvents, in(t.ip(destination, first), sharedSet))
 }
 
-// StoppedPorts lists the TCP ports of processes on service addresses that clients have tried lately, and none has reached. Each
-// comes with the unspecified address of its family.
+// BlockedPorts returns the TCP ports that clients have recently tried, but on which no connection got past the firewalls. The address
+// in each result is 0.0.0.0 or ::, and only indicates the family.
 func StoppedPorts() ([]netip.AddrPort, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {

@@ -1,6 +1,7 @@
-// Package nat makes the kernel forward TCP and UDP services: it keeps one nftables table for each address family, and the settings
-// that forwarding needs, equal to what is desired. It changes no table of others, and leaves that one in place when the process ends.
-// The VIP process runs it; docs/design/0015-kernel-path.md explains the rules.
+// Package nat makes the kernel forward TCP and UDP services to their backends, which the code calls peers. It maintains one nftables
+// table for each address family, and the sysctls that forwarding needs. It never changes other programs' tables. Its own tables stay
+// when the process exits, so traffic keeps flowing. The VIP process runs the package; docs/design/0015-kernel-path.md explains the
+// rules.
 package nat
 
 import (
@@ -19,44 +20,48 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// TableName is that of both tables.
+// TableName is the name of both the IPv4 and the IPv6 table.
 const TableName = "headgate_services"
 
-// Network is what the rules need to know of the host. It is never changed once it is made.
+// Network describes the host's interfaces, and the virtual IP addresses that it shares with the other gateway hosts. It is immutable.
 type Network struct {
 	Links []net.Interface
-	// Pooled are the service addresses, on which all other ports are closed, and VIPs the configured ones.
+	// Pooled lists the shared addresses that were assigned to services from a pool. All other ports are closed on them. VIPs lists the
+	// shared addresses from the host's configuration.
 	Pooled, VIPs []netip.Addr
-	// Routed are those of them that BGP announces, and Spread those that all hosts announce at once.
+	// Routed lists the shared addresses that are announced over BGP. Spread is the subset that all hosts announce at once.
 	Routed, Spread []netip.Addr
-	// Unanswered are routed addresses in a network of the host. Peers would ask for them by ARP in vain, so they see the host's address.
+	// Unanswered lists the routed addresses that lie inside a directly connected network. No host replies to ARP for them, so backends
+	// could not reply to them, and the host's own address is used as the NAT source instead.
 	Unanswered []netip.Addr
-	// Returns say where peers see these as source address. Elsewhere they see the host's.
+	// Returns says where a shared address can be the NAT source. Everywhere else, the host's own address is used.
 	Returns []Return
 }
 
-// Return says that the peers behind an interface can reply to the shared addresses in a network. The zero value means all of both.
+// Return states that the backends behind Interface can send replies to the shared addresses in Network. The zero value stands for all
+// interfaces and all shared addresses.
 type Return struct {
 	Interface string
 	Network   netip.Prefix
-	// Routed stands for the routed addresses, in place of a network.
+	// Routed selects the routed addresses instead of Network.
 	Routed bool
 }
 
-// Rules is the kernel's state, for one goroutine at a time. All calls must come from one network namespace.
+// Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
+// namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
 type Rules struct {
 	file    string
 	reader  *nfnetlink.Socket
 	tables  []*table
-	anchors []*table
-	changes changes
-	// What each family was last configured for.
+	anchors []*table // helper tables that keep connections alive through a "flush ruleset"
+	changes changes  // the sysctls that were changed and must be restored
+	// These fields hold the Network of the last Apply, and whether IP forwarding was needed then.
 	network  [2]*Network
 	forwards [2]bool
 }
 
-// Open changes nothing yet. The file remembers which settings were changed, and must not outlive a reboot. rest is called between small
-// pieces of work that may be many. The caller closes the Rules.
+// Open returns Rules without changing the kernel yet. The caller must close them. stateFile records which sysctls were changed, and
+// must not survive a reboot. yield is called regularly during bulk work, so that more urgent goroutines can run.
 func Open(file string, rest func()) (*Rules, error) {
 	c, err := statefile.Read(file, statefile.JSON[changes])
 	if err != nil {
@@ -75,7 +80,7 @@ func Open(file string, rest func()) (*Rules, error) {
 	return r, nil
 }
 
-// Close leaves everything in the kernel but the anchors.
+// Close closes the sockets. That removes the anchor tables, but leaves all other rules in the kernel.
 func (r *Rules) Close() {
 	for _, t := range slices.Concat(r.tables, r.anchors) {
 		t.close()
@@ -95,8 +100,9 @@ func (r *Rules) Intact() bool {
 	return intact
 }
 
-// Apply writes what differs; the services must have passed their Check. It looks at the kernel's settings only if n is another one than
-// the last time. A family without services and service addresses has no table, and its settings are restored.
+// Apply brings the kernel in line with the services, which must have passed their Check. It re-examines the sysctls only if n is a
+// different pointer than in the last call. If a family has neither services nor pooled addresses, its table is removed and its sysctls
+// are restored.
 func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
 	var errs []error
 	for i, t := range r.tables {
@@ -105,9 +111,10 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 			r.network[i] = nil
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
 		} else if !r.forwards[i] || r.anchors[i].hold(services, n) != nil {
-			r.anchors[i].close() // the services work without it, and the next Apply tries again
+			r.anchors[i].close() // the services work without the anchor, and the next Apply tries again
 		}
 	}
+	// Once neither family forwards, turn conntrack's liberal TCP mode off again if this package has turned it on.
 	if r.changes.Liberal && r.forwards == [2]bool{} && len(errs) == 0 {
 		r.changes.Liberal = false
 		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.file))
@@ -128,7 +135,7 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 			t.keep(key.Address.Addr())
 		}
 	}
-	// Connections of a service that has changed to a process are still forwarded.
+	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
 	forwards = forwards || needed && (r.forwards[i] || !r.changes.Guards[i].equal(guard{}))
 	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
 	r.network[i] = n
@@ -147,6 +154,7 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 	return t.update(services)
 }
 
+// allowDraining records addresses that local processes serve, so that vip/drain may pass their packets to another host after a move.
 func (t *table) keep(addresses ...netip.Addr) {
 	for _, a := range addresses {
 		if t.has(a) && !a.IsUnspecified() {
@@ -155,7 +163,8 @@ func (t *table) keep(addresses ...netip.Addr) {
 	}
 }
 
-// configure writes all but the services. Forwarding is turned on only once the rules restrict it.
+// configure writes everything except the rules of the individual services. It turns IP forwarding on only after the rules that
+// restrict forwarding are in place.
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
 	next := r.changes
@@ -181,7 +190,7 @@ func (r *Rules) configure(i int, n *Network) error {
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.forwards[i] {
 		next.Guards[i] = t.switches().needed(next.Guards[i], n.Links)
-		if plan, err := t.sourceRouting(n); err == nil { // otherwise SettingsChanged finds the difference
+		if plan, err := t.sourceRouting(n); err == nil { // after an error, SettingsChanged later detects the difference
 			routing = plan
 		}
 	}
@@ -218,7 +227,8 @@ func (t *table) fillAddresses(n *Network) {
 			continue
 		}
 		key := string(a.AsSlice())
-		if shared[key] = true; i < len(n.Pooled) {
+		shared[key] = true
+		if i < len(n.Pooled) {
 			pooled[key] = true
 		}
 	}
@@ -235,7 +245,7 @@ func (t *table) fillAddresses(n *Network) {
 	t.fill(keptSet, t.kept)
 }
 
-// withdraw turns forwarding off before it removes the rules that restrict it.
+// removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.
 func (r *Rules) withdraw(i int, n *Network) error {
 	t := r.tables[i]
 	if old := r.changes.Guards[i]; !old.equal(guard{}) {
@@ -249,7 +259,8 @@ func (r *Rules) withdraw(i int, n *Network) error {
 		}
 	}
 	t.sourceRouted = nil
-	routing, _ := t.sourceRouting(&Network{}) // a twin that stays matches no packet
+	// Remove the routing rules that this package has added. An error can be ignored, because without the table they match no packet.
+	routing, _ := t.sourceRouting(&Network{})
 	return errors.Join(t.remove(), routing.apply())
 }
 

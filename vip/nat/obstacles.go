@@ -5,16 +5,17 @@ import (
 	"strconv"
 )
 
-// Obstacle is a setting that stands in the way of services.
+// Obstacle is a host setting that harms the TCP and UDP services which the kernel forwards. Fix tells the administrator how to correct it.
 type Obstacle struct {
 	Message string `json:"message"`
 	Fix     string `json:"fix"`
 }
 
-// enoughEntries hold 2,000 new connections a second, which the kernel remembers for two minutes.
+// minConntrackEntries is the smallest adequate size of the conntrack table. It allows for 2,000 new connections a second, each of
+// which stays in the table for two minutes after it has closed.
 const enoughEntries = 1 << 18
 
-// SettingObstacles looks at the settings of connection tracking. It needs no capability.
+// SettingObstacles checks the sysctls of connection tracking. It needs no privileges.
 func SettingObstacles() []Obstacle {
 	return settingObstacles(func(key string) string { return sysctl("netfilter/nf_conntrack_" + key) })
 }
@@ -33,7 +34,7 @@ func settingObstacles(value func(key string) string) []Obstacle {
 	if value("events") == "0" {
 		add("events", 1, "new connections are copied to the other hosts seconds late")
 	}
-	used, _ := strconv.Atoi(value("count")) // both are missing until the module is loaded
+	used, _ := strconv.Atoi(value("count")) // count and max are missing until the kernel module is loaded
 	if most, _ := strconv.Atoi(value("max")); most > 0 && (most < enoughEntries || used > most/4*3) {
 		add("max", max(2*most, 4*enoughEntries), fmt.Sprintf("%d entries are in use, and a full table drops new connections, also those of the proxy", used))
 	}

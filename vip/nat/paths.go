@@ -12,13 +12,13 @@ import (
 	"headgate/gateway/forward"
 )
 
-// Paths finds settings of the host under which packets of a service cannot arrive, although its rules are in place. It remembers
-// what it has read, so each look at the host takes a new one.
+// PathChecker finds host settings that keep a service's packets from reaching its backends (peers), although the nftables rules are
+// correct. It caches what it reads, so create a new PathChecker for each round of checks.
 type Paths struct {
 	mainExits    []string
-	sourceRouted []netip.Prefix
+	sourceRouted []netip.Prefix // service networks that have a routing rule such as "from 203.0.113.0/24 lookup 100"
 	rules        []netlink.Rule
-	bridges      map[side]int       // the index of a bridge that filters, or 0
+	bridges      map[side]int       // the interface's index if it is a bridge with br_netfilter, or else 0
 	strict       map[string]bool    // by interface
 	exits        map[netip.Addr]int // the index of the interface towards a peer
 }
@@ -29,12 +29,12 @@ type side struct {
 	ipv6 bool
 }
 
-// Paths takes the interfaces of the main table's default routes for IPv4.
+// NewPathChecker returns a PathChecker. defaultInterfaces lists the interfaces of the IPv4 default routes in the main routing table.
 func (r *Rules) Paths(mainExits []string) *Paths {
 	return &Paths{mainExits: mainExits, sourceRouted: r.tables[0].sourceRouted, bridges: map[side]int{}, strict: map[string]bool{}, exits: map[netip.Addr]int{}}
 }
 
-// Obstacle reports what blocks a service on an address of this interface.
+// Obstacle returns the setting that blocks a service on the given address and interface, or false if there is none.
 func (p *Paths) Obstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	if s.Local || len(s.Peers) == 0 {
 		return Obstacle{}, false
@@ -45,7 +45,9 @@ func (p *Paths) Obstacle(s *forward.Service, address netip.Addr, iface string) (
 	return p.bridgeObstacle(s, side{iface, address.Is6()})
 }
 
-// reversePathObstacle: a strict reverse path filter looks up the way back from the pod, for which the rule of the address does not hold.
+// reversePathObstacle detects a strict reverse path filter on an interface that only a source routing rule leads to. The filter runs
+// after DNAT, so it looks up the route back to the client from the pod's address. The rule for the service address does not match that
+// lookup, and the packet is dropped.
 func (p *Paths) reversePathObstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	at := slices.IndexFunc(p.sourceRouted, func(n netip.Prefix) bool { return n.Contains(address) })
 	if at < 0 || slices.Contains(p.mainExits, iface) {
@@ -66,13 +68,14 @@ func (p *Paths) reversePathObstacle(s *forward.Service, address netip.Addr, ifac
 // hasRule reports whether the administrator has written a routing rule for packets from a peer.
 func (p *Paths) hasRule(peer netip.Addr) bool {
 	if p.rules == nil {
-		p.rules, _ = netlink.RuleList(netlink.FAMILY_V4) // the next look tries again
+		p.rules, _ = netlink.RuleList(netlink.FAMILY_V4) // after an error, the next call tries again
 	}
 	return slices.ContainsFunc(p.rules, func(r netlink.Rule) bool { return sourceOf(r).Contains(peer) })
 }
 
-// bridgeObstacle: br_netfilter translates a packet while it is still in the bridge. If its new route leads into the same bridge, it is
-// bridged instead of routed, and a bridge sends nothing back out of the port by which it came.
+// bridgeObstacle detects a bridge with br_netfilter that leads to both the clients and the backends. br_netfilter applies DNAT while
+// the packet is still in the bridge. If the new route leads into the same bridge, the packet is bridged instead of routed, and a
+// bridge never sends a frame back out of the port on which it arrived.
 func (p *Paths) bridgeObstacle(s *forward.Service, at side) (Obstacle, bool) {
 	tables := "iptables"
 	if at.ipv6 {
@@ -83,7 +86,7 @@ func (p *Paths) bridgeObstacle(s *forward.Service, at side) (Obstacle, bool) {
 		index = filteringBridge(at.name, tables)
 		p.bridges[at] = index
 	}
-	// Two peers stand for all: this runs every second.
+	// Check only the first and the last backend, because this runs every second.
 	if index == 0 || p.exit(s.Peers[0]) != index && p.exit(s.Peers[len(s.Peers)-1]) != index {
 		return Obstacle{}, false
 	}
@@ -94,7 +97,8 @@ func (p *Paths) bridgeObstacle(s *forward.Service, at side) (Obstacle, bool) {
 	}, true
 }
 
-// filteringBridge returns the index of an interface if it is a bridge whose frames pass these tables, and otherwise 0.
+// filteringBridge returns the index of the named interface if it is a bridge whose frames pass through netfilter, and otherwise 0.
+// tables is "iptables" or "ip6tables".
 func filteringBridge(name, tables string) int {
 	all := sysctl("bridge/bridge-nf-call-" + tables)
 	if all == "" { // the module is not loaded
@@ -104,13 +108,15 @@ func filteringBridge(name, tables string) int {
 	if err != nil || link.Type() != "bridge" {
 		return 0
 	}
-	own, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables) // without sysfs, the general setting decides
+	// without sysfs, the global setting decides
+	own, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables)
 	if all == "0" && strings.TrimSpace(string(own)) != "1" {
 		return 0
 	}
 	return link.Attrs().Index
 }
 
+// egressInterface returns the index of the interface that leads to a backend, or 0 if there is no route.
 func (p *Paths) exit(peer forward.Peer) int {
 	ip := peer.Address.Addr()
 	if _, known := p.exits[ip]; !known {
