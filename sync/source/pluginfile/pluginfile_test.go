@@ -7,7 +7,9 @@ import (
 
 const hook = "access = function(r) end"
 
+// Each invalid Lua plugin maps to a part of the expected error.
 func TestMistakes(t *testing.T) {
+	// withField returns a plugin whose schema declares the field "a" in line 2.
 	field := func(text string) string { return "return { " + hook + ", schema = {\na = " + text + " } }" }
 	for source, want := range map[string]string{
 		"":                                                         "p.lua:1: a plugin ends by returning a table",
@@ -35,11 +37,12 @@ func TestMistakes(t *testing.T) {
 		}
 	}
 	if _, err := Parse("My Plugin", "My Plugin.lua", []byte("return { "+hook+" }")); err == nil {
-		t.Error("any name is accepted")
+		t.Error("an invalid plugin name is accepted")
 	}
 }
 
-// A plugin that counts as finite runs without a budget.
+// A plugin is Finite if it has no loops, gotos or functions other than its hooks, and then runs without an execution budget. Keywords
+// inside strings and comments must not count.
 func TestFinite(t *testing.T) {
 	for source, want := range map[string]bool{
 		"\xef\xbb\xbfreturn { " + hook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
@@ -56,6 +59,7 @@ func TestFinite(t *testing.T) {
 	}
 }
 
+// FuzzParse checks that Parse returns either a plugin or an error, and never panics.
 func FuzzParse(f *testing.F) {
 	f.Add(`return { log = f, schema = { a = { type = "list", default = {}, items = { type = "integer", enum = { 1, -2e3 } } } } }`)
 	f.Add("--[==[ ]==] return { " + hook + " }")

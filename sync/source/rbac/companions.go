@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These roles are objects of their own, so that applying the others again takes nothing away.
+// A companion is a NodePort Service that headgate creates next to a Service whose pods it cannot reach directly.
+// The permissions for companions have separate roles, so that applying the default roles again does not revoke them.
 const (
 	companionsRole     = "companions"
 	companionLeaseRole = "companions-lease"
@@ -56,6 +57,7 @@ func (o Options) companionPolicy() []string {
 // CompanionPolicy is the name of the admission policy for companions, and of its binding.
 func (a Account) CompanionPolicy() string { return a.policyName(companionsRole) }
 
+// The template's arguments are the policy's name, the account's user name, and the name prefix and label of companions.
 const companionPolicyTemplate = `# RBAC cannot limit which Services an account writes, so this policy does. It needs Kubernetes 1.30.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ForEndpoints returns the options for a cluster that only adds endpoints to the routes of another one. headgate reads no Secret there,
-// and writes nothing but companions.
+// ForEndpoints returns the RBAC options for an additional cluster, which only supplies endpoints for the routes of the main cluster.
+// There headgate reads no Secrets. It writes only companions, the NodePort Services that it can create to reach pods.
 func (o Options) ForEndpoints() Options {
 	return Options{
 		EndpointsOnly: true, Namespaces: o.Namespaces, Features: o.Features, Account: o.Account,
@@ -15,7 +15,8 @@ func (o Options) ForEndpoints() Options {
 	}
 }
 
-// kinds returns the kinds that are watched.
+// watchedKinds returns the kinds that headgate needs to watch. With EndpointsOnly, these are Services, EndpointSlices, and the kinds
+// that tell which node a pod's address is on.
 func (o Options) kinds() []snapshot.Kind {
 	return slices.DeleteFunc(snapshot.KindsFor(o.Features), func(kind snapshot.Kind) bool {
 		locatesPods := kind.Feature == snapshot.NodeAddresses || kind.Feature == snapshot.PodBlocks

@@ -6,22 +6,25 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These roles are objects of their own, so that applying the others again takes nothing away.
+// The permissions for Gateway API have separate roles, so that applying the default roles again does not revoke them.
 const (
 	gatewayRole         = "gateway-api"
 	gatewayServicesRole = "gateway-services"
 )
 
-// Optional reports whether Ingresses are served and reported on without the rule.
+// Optional reports whether headgate can serve Ingresses and write their status without this rule.
 func (r Rule) Optional() bool {
 	kind, _ := snapshot.KindNamed(r.Kind)
 	return kind.Optional() || r.role == serversRole || r.role == caRole || r.role == gatewayRole || r.role == gatewayServicesRole
 }
 
+// gatewayRules returns the rules for reading Gateway API objects and writing their status. With GatewayServices, they also allow
+// writing the Services and EndpointSlices that headgate creates for Gateways.
 func (o Options) gatewayRules() (rules []Rule) {
 	if !o.GatewayAPI && !o.GatewayServices {
 		return nil
 	}
+	// add adds a rule cluster-wide, or once per namespace if headgate is limited to some namespaces.
 	add := func(kind snapshot.Kind, role string, r Rule) {
 		r.Group = kind.Group
 		r.role = role

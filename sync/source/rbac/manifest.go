@@ -9,11 +9,11 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// role is what is bound together: a Role, or without a namespace a ClusterRole.
+// role is a Role of headgate's ServiceAccount, or a ClusterRole if namespace is "".
 type role struct {
 	namespace, name string
 	binding         string // the name of its binding; "" means that it is not bound
-	why             string
+	why             string // printed as a comment above the role
 	rules           []Rule
 }
 
@@ -24,7 +24,7 @@ func (r role) kind() string {
 	return "Role"
 }
 
-// roles puts the rules together, in their order.
+// groupIntoRoles groups the rules by role name and namespace, keeping their order.
 func roles(o Options) []role {
 	var all []role
 	for _, rule := range Rules(o) {
@@ -39,6 +39,7 @@ func roles(o Options) []role {
 	return append(all, o.grantedSecretsRoles()...)
 }
 
+// describeRole returns the comment for a role in the generated YAML.
 func whyOf(role string) string {
 	switch role {
 	case readRole:
@@ -76,7 +77,7 @@ func whyOf(role string) string {
 	}
 }
 
-// namespaces are those that the roles need besides those that are served.
+// namespacesToCreate returns headgate's own namespaces: for its ServiceAccount, its Leases and its ACME Secrets.
 func namespaces(o Options) []string {
 	list := []string{o.Account.Namespace}
 	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) {
@@ -88,7 +89,7 @@ func namespaces(o Options) []string {
 	return list
 }
 
-// text quotes what YAML would not take for text: a namespace may be called 123, or null.
+// yamlString quotes a name if YAML would otherwise not read it as a string. A namespace may be called 123 or null.
 func text(name string) string {
 	var read any
 	if err := yaml.Unmarshal([]byte(name), &read); err == nil && read == name {
@@ -105,7 +106,8 @@ func texts(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// YAML writes the manifest for people: each rule says what it is for. command is what made it, for the head.
+// YAML returns the namespaces, ServiceAccount, admission policies and roles, with a comment that explains each rule. command is the
+// command line to name in the header.
 func YAML(o Options, command string) []byte {
 	var b strings.Builder
 	scope := "in a whole cluster"
@@ -136,7 +138,7 @@ func YAML(o Options, command string) []byte {
 	return []byte(b.String())
 }
 
-// metadata returns that of the role or of its binding.
+// metadata returns the object metadata for the role or its binding, whichever name is passed.
 func (r role) metadata(name string) map[string]any {
 	if r.namespace == "" {
 		return map[string]any{"name": name}
@@ -183,7 +185,7 @@ subjects:
 `, r.kind(), r.metadataYAML(r.binding), text(r.name), text(account.Namespace), text(account.Name))
 }
 
-// JSON writes the same objects as one List.
+// JSON returns the same objects as YAML does, as a single List.
 func JSON(o Options) ([]byte, error) {
 	type object = map[string]any
 	const group = "rbac.authorization.k8s.io"

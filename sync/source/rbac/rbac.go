@@ -1,6 +1,8 @@
-// Package rbac knows what headgate asks of the Kubernetes API and writes the roles that allow just that: for a whole cluster, or for
-// some namespaces of it. It does no I/O; what is read comes from snapshot.Kinds. `headgate rbac` prints the roles,
-// packaging/rbac.yaml is generated from them, and `headgate check` asks the API server for each rule.
+// Package rbac generates the least-privilege RBAC roles that headgate needs, for a whole cluster or for some namespaces. The kinds to
+// read come from snapshot.Kinds. The package does no I/O.
+//
+// `headgate rbac` prints the roles, packaging/rbac.yaml is generated from them, and `headgate check` verifies each rule with the API
+// server.
 package rbac
 
 import (
@@ -14,9 +16,9 @@ import (
 // RootCAConfigMap is the ConfigMap in which Kubernetes publishes the cluster's CA certificates. Every namespace has one.
 const RootCAConfigMap = "kube-root-ca.crt"
 
-// Options say what headgate will be told to do. The zero value reads the whole cluster and writes nothing.
+// Options selects the features that need permissions. The zero value reads the whole cluster and writes nothing.
 type Options struct {
-	// Namespaces limits what is read; empty means the whole cluster.
+	// Namespaces limits access to these namespaces. Empty means the whole cluster.
 	Namespaces []string
 	// GrantedSecrets leaves out the right to list Secrets. An administrator grants it for single namespaces.
 	GrantedSecrets bool
@@ -24,35 +26,37 @@ type Options struct {
 	NoStatusPolicy bool
 	// Features selects the optional kinds.
 	Features []snapshot.Feature
-	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
+	// DefaultCertificate is the namespace/name of a Secret that must be readable even outside Namespaces, or "".
 	DefaultCertificate string
-	// ClassCertificates are the same for the entries of ingressClasses.
+	// ClassCertificates are like DefaultCertificate, for the default certificates of individual Ingress classes.
 	ClassCertificates []string
-	// WebhookSecret is the same for the keys of the admission webhook.
+	// WebhookSecret is like DefaultCertificate, for the keys of the admission webhook.
 	WebhookSecret string
-	// ACMENamespace is where the Secrets of ACME are written; "" means nowhere.
+	// ACMENamespace is the namespace in which ACME certificates are stored as Secrets, or "" if they are not.
 	ACMENamespace string
-	// ConfigMaps are read by name, whatever the namespaces.
+	// ConfigMaps must be readable by name, even outside Namespaces.
 	ConfigMaps []snapshot.Key
-	// Status reports that status and Events are written, by the host that holds the Lease.
+	// Status adds writing statuses and Events, and access to the Lease that elects the host which writes them.
 	Status                    bool
 	LeaseNamespace, LeaseName string
-	// LoadBalancers reports that Services of that type get addresses.
+	// LoadBalancers adds writing addresses into the status of LoadBalancer Services.
 	LoadBalancers bool
-	// GatewayAPI adds reading its kinds and writing their status. GatewayServices adds that, and writing the Services of Gateways.
+	// GatewayAPI adds reading Gateway API objects and writing their status. GatewayServices implies that, and also adds writing the
+	// Services of Gateways.
 	GatewayAPI, GatewayServices bool
-	// Companions adds writing companion Services, and the admission policy that allows no other Service to be written.
+	// Companions adds writing the NodePort Services that headgate creates to reach pods, and an admission policy that forbids writing any
+	// other Service.
 	Companions bool
-	// EndpointsOnly limits reading to Services, EndpointSlices, Nodes and pod blocks. ForEndpoints sets it.
+	// EndpointsOnly limits reading to Services, EndpointSlices, Nodes and the nodes' pod address blocks. ForEndpoints sets it.
 	EndpointsOnly bool
-	// Account is whom the roles are bound to. Its name begins the names of all roles.
+	// Account is the subject of the role bindings. Its name is the prefix of all role names.
 	Account Account
 }
 
 // Account is a ServiceAccount.
 type Account struct{ Namespace, Name string }
 
-// From takes the options from a configuration. The account is the shipped one.
+// From derives the options from a configuration, with the default ServiceAccount.
 func From(c config.Config) Options {
 	return Options{
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
@@ -65,7 +69,8 @@ func From(c config.Config) Options {
 	}
 }
 
-// namedConfigMaps includes the shared ones where the ConfigMap of ingress-nginx may name them for its headers.
+// namedConfigMaps returns the ConfigMaps that the configuration references. If an ingress-nginx settings ConfigMap is in use, it adds
+// sharedConfigMaps, because those settings may refer to them for headers.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
 	for _, name := range c.SharedConfigMaps {
@@ -76,21 +81,21 @@ func namedConfigMaps(c config.Config) []snapshot.Key {
 	return keys
 }
 
-// Rule is one thing that headgate does: the verbs on one resource in one place.
+// Rule is one RBAC rule: verbs on one resource, in one namespace or cluster-wide.
 type Rule struct {
-	// Why says in one sentence what it is for.
+	// Why explains the rule's purpose. It is printed as a comment in the YAML.
 	Why string
-	// Kind names the entry of snapshot.Kinds that the rule lets headgate watch, or that it is of no use without; "" for other rules.
+	// Kind names the entry of snapshot.Kinds that the rule allows watching, or that it depends on. It is "" for other rules.
 	Kind string
-	// Namespace is where it holds; "" is the whole cluster.
+	// Namespace is where the rule applies, or "" for the whole cluster.
 	Namespace string
 	// Group is "" for the core group. Resource may name a subresource ("ingresses/status").
 	Group, Resource string
-	// Names limits it to objects of these names; empty means all.
+	// Names limits the rule to objects with these names. Empty means all.
 	Names []string
 	Verbs []string
 
-	role string // what is bound together: the end of the role's name
+	role string // the name suffix of the role that contains the rule
 }
 
 // OnlyName returns the name of the object if the rule is for exactly one, and otherwise "".
@@ -101,7 +106,7 @@ func (r Rule) OnlyName() string {
 	return r.Names[0]
 }
 
-// The roles. Those of one namespace are one role.
+// The name suffixes of the roles. If headgate is limited to some namespaces, the regular rules of each namespace go into one edgeRole.
 const (
 	readRole     = "read"
 	optionalRole = "optional"
@@ -118,10 +123,10 @@ const (
 	caRole       = "cluster-ca"
 )
 
-// Rules lists everything, in the order in which it is printed.
+// Rules returns all rules, in the order in which they are printed.
 //
-// Informers list and watch, and get nothing. Servers that stream the first list through the watch (KEP-3157, on by
-// default since Kubernetes 1.34) do not even need list; older ones do, and client-go falls back to it.
+// Informers need "list" and "watch", but not "get". A server that streams the initial list through the watch (KEP-3157, on by default
+// since Kubernetes 1.34) does not even need "list", but client-go falls back to it on older servers.
 func Rules(o Options) []Rule {
 	var rules []Rule
 	for _, kind := range o.kinds() {
@@ -163,7 +168,7 @@ func Rules(o Options) []Rule {
 	return slices.Concat(rules, o.gatewayRules(), o.companionRules())
 }
 
-// read is the rule for watching a kind.
+// watchRule returns the rule for watching a kind.
 func (o Options) read(kind snapshot.Kind) Rule {
 	r := Rule{Why: kind.Why, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, role: readRole}
 	switch {
@@ -180,7 +185,7 @@ func (o Options) read(kind snapshot.Kind) Rule {
 	return r
 }
 
-// inOne are the rules of one namespace, or of all with "".
+// namespacedRules returns the rules for namespaced resources in one namespace, or in all namespaces for "".
 func (o Options) inOne(namespace string) []Rule {
 	var rules []Rule
 	for _, kind := range o.kinds() {
@@ -217,7 +222,8 @@ func (o Options) inOne(namespace string) []Rule {
 	return rules
 }
 
-// oneSecret is for a Secret outside of the namespaces. A list of one name is allowed by that name.
+// namedSecretRules allows reading one Secret, given as namespace/name, unless all Secrets of its namespace are readable. RBAC's
+// resourceNames also apply to a list or watch that selects this name.
 func (o Options) oneSecret(key, role, what string) []Rule {
 	namespace, name, found := strings.Cut(key, "/")
 	if !found || o.readsSecretsOf(namespace) {
@@ -229,7 +235,7 @@ func (o Options) oneSecret(key, role, what string) []Rule {
 	}}
 }
 
-// apiServers is needed only if the namespace default is not read anyway.
+// apiServerRules allows reading the API servers' addresses for failover, unless the namespace "default" is readable anyway.
 func (o Options) apiServers() []Rule {
 	if slices.Contains(o.Namespaces, "default") {
 		return nil

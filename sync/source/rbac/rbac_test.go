@@ -13,12 +13,14 @@ import (
 	"headgate/config"
 )
 
+// optionsWith returns the RBAC options for the default configuration after a change.
 func options(change func(*config.Config)) Options {
 	c := config.Default()
 	change(&c)
 	return From(c)
 }
 
+// optionVariants returns the setups to test. Names such as "123", "null", "on" and "1e3" check that the YAML output quotes them.
 func variants() map[string]Options {
 	return map[string]Options{
 		"cluster": options(func(*config.Config) {}),
@@ -31,7 +33,7 @@ func variants() map[string]Options {
 	}
 }
 
-// TestBothFormatsSayTheSame: the YAML is written by hand, for its comments.
+// The YAML output is assembled as text, so that it can have comments. It must decode to the same objects as the JSON output.
 func TestBothFormatsSayTheSame(t *testing.T) {
 	for name, o := range variants() {
 		text, err := JSON(o)
@@ -62,11 +64,11 @@ func TestRules(t *testing.T) {
 		for _, r := range Rules(o) {
 			id := r.Namespace + " " + r.Group + " " + r.Resource + " " + strings.Join(r.Names, ",")
 			if seen[id] {
-				t.Errorf("%s: %s stands twice", name, id)
+				t.Errorf("%s: %s has two rules", name, id)
 			}
 			seen[id] = true
 			if r.Why == "" || len(r.Verbs) == 0 || r.role == "" {
-				t.Errorf("%s: %+v", name, r)
+				t.Errorf("%s: the rule lacks a reason, verbs or a role: %+v", name, r)
 			}
 			if !slices.IsSorted(r.Verbs) {
 				t.Errorf("%s: verbs %v are not sorted", name, r.Verbs)
@@ -77,7 +79,7 @@ func TestRules(t *testing.T) {
 				}
 			}
 			if len(o.Namespaces) > 0 && r.Namespace == "" && r.Resource != "ingressclasses" && r.role != optionalRole {
-				t.Errorf("%s: %s in the whole cluster", name, r.Resource)
+				t.Errorf("%s: %s is granted cluster-wide despite the list of namespaces", name, r.Resource)
 			}
 		}
 	}
@@ -89,6 +91,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
+// Cilium's and Calico's pod address blocks are needed only if headgate installs IP routes to the pods (reach.routes).
 func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 	for _, routes := range []bool{true, false} {
 		text := string(YAML(options(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
@@ -98,6 +101,7 @@ func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 	}
 }
 
+// With GrantedSecrets, an administrator grants Secrets per namespace. Only the configured default certificate still gets a rule.
 func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
 	for _, namespaces := range [][]string{nil, {"certs"}} {
 		o := Options{GrantedSecrets: true, Namespaces: namespaces, DefaultCertificate: "certs/wildcard"}

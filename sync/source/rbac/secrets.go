@@ -6,10 +6,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// With Options.GrantedSecrets, the ClusterRole for Secrets exists but is not bound. An administrator binds it in single namespaces.
+// With Options.GrantedSecrets, headgate may read Secrets only in selected namespaces. The ClusterRole for Secrets exists but is not
+// bound cluster-wide; an administrator binds it in each such namespace.
 //
-// The ClusterRoleBinding that would grant it everywhere exists too, and names a role without rules. Kubernetes never changes the role
-// of a binding, so applying the default roles later, as in `headgate rbac | kubectl apply -f -`, cannot lift the limit by accident.
+// The ClusterRoleBinding that normally grants all Secrets is created too, but points to an empty role. A binding's roleRef is
+// immutable, so applying the default roles later, as in `headgate rbac | kubectl apply -f -`, cannot lift the limit by accident.
 
 // NoSecretsRole is the name of the ClusterRole without rules. It exists only if Secrets are granted by namespace.
 func (a Account) NoSecretsRole() string { return a.Name + "-no-secrets" }

@@ -7,13 +7,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// policyName includes the account's namespace. Otherwise the policy of a second installation could replace that of the first.
+// policyName returns the name of an admission policy. Policies are cluster-scoped, so the name includes the account's namespace to
+// keep two installations apart.
 func (a Account) policyName(purpose string) string { return a.Name + "-" + purpose + "." + a.Namespace }
 
 func (a Account) userName() string { return "system:serviceaccount:" + a.Namespace + ":" + a.Name }
 
-// statusPolicies returns the YAML documents of the admission policies, with their bindings, that let the account change nothing but the
-// status of objects that are not its own.
+// statusPolicies returns the YAML documents of ValidatingAdmissionPolicies and their bindings. They ensure that headgate's
+// ServiceAccount can change only the status of objects that it does not own, which RBAC alone cannot enforce.
 func (o Options) statusPolicies() []string {
 	if !o.Status || o.NoStatusPolicy {
 		return nil
@@ -26,6 +27,7 @@ func (o Options) statusPolicies() []string {
 	return strings.Split(text, "---\n")
 }
 
+// The template's arguments are the policy's name and the account's user name.
 // The API server ignores a changed spec in a request for /status, so the policy has to compare only the metadata.
 const statusPolicyTemplate = `# Whoever may write a status may also change the object's annotations, such as an allow-list.
 # This policy prevents that. It needs Kubernetes 1.30; for an older cluster, leave it out with --no-status-policy.
@@ -61,6 +63,7 @@ spec:
       expression: request.resource.resource != 'events' || dyn(oldObject).?reportingController.orValue('') == 'headgate.io/gateway'
 `
 
+// This template takes a third argument: the label of companions, the NodePort Services that headgate creates to reach pods.
 const gatewayServicesPolicyTemplate = `# This policy limits --gateway-services to objects that a Gateway owns, and to companions.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
