@@ -16,23 +16,23 @@ import (
 	"headgate/test/kit/product"
 )
 
-// host is the edge host on which a reader follows one page.
+// host is the isolated edge host on which the test executes the guides in docs/howto, as a reader would.
 type host struct {
 	t        *testing.T
-	scratch  string
+	scratch  string // a temporary folder, which scripts know as $SCRATCH
 	home     string // the reader's working directory
 	testdata string
 	env      []string
-	// outside is all other machines: the router, nodes, identity providers and old gateways.
+	// outside is the network namespace for all other machines, such as the router, nodes, identity providers and old gateways.
 	outside *netns.Namespace
 	cluster *apiserver.Cluster
-	// configured is true if the page expects headgate to be running already.
+	// configured is true if the guide's prerequisites include a running headgate.
 	configured bool
-	// unsupported is the anchor of a section that the proxy under test cannot run.
+	// skippedSection is the anchor of a section that needs a feature which the installed nginx lacks.
 	unsupported string
 }
 
-// followPages provides the prerequisites of the first page, and then follows each page in turn.
+// followPages sets up the prerequisites of the first guide, and then runs each guide. It resets the host between guides.
 func followPages(t *testing.T, names []string) {
 	h := newHost(t)
 	h.provide(readPage(t, names[0]+".md").Prerequisites)
@@ -43,13 +43,14 @@ func followPages(t *testing.T, names []string) {
 			h.mustRun(`source "$TESTDATA/reset.sh"`)
 		}
 		t.Run(name, func(t *testing.T) {
-			own := *h // what a fixture sets applies to one page only
+			own := *h // a copy, so that a fixture's changes apply to only one guide
 			own.t = t
 			own.follow(name)
 		})
 	}
 }
 
+// followPage runs one guide: its Go fixture, its script in testdata/before, its steps, and its script in testdata/after.
 func (h *host) follow(name string) {
 	defer func() {
 		if h.t.Failed() {
@@ -90,7 +91,7 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-// provide does what the links under "Prerequisites" tell the reader to do. A page that forgets a link therefore fails.
+// setUpPrerequisites does what the pages that are linked under "Prerequisites" describe. A guide that omits a needed link therefore fails.
 func (h *host) provide(links []string) {
 	for _, link := range links {
 		file, section, _ := strings.Cut(link, "#")
@@ -108,7 +109,7 @@ func (h *host) provide(links []string) {
 	}
 }
 
-// provideHowTo runs another guide, or one section of it. It leaves out the checks, because headgate is not running yet.
+// runPrerequisiteGuide runs another guide, or one section of it. It skips steps with expected output, because headgate is not running yet.
 func (h *host) provideHowTo(page Page, section string) {
 	if section == "" {
 		h.provide(page.Prerequisites)
@@ -120,7 +121,8 @@ func (h *host) provideHowTo(page Page, section string) {
 	}
 }
 
-// startCluster gives the reader an empty cluster with administrator rights, and the kubeconfig of headgate's ServiceAccount.
+// startCluster starts an empty cluster, and saves two kubeconfigs: the administrator's, and one for headgate's ServiceAccount.
+// Pods with the image traefik/whoami run this test binary instead.
 func (h *host) startCluster() {
 	self, err := os.Executable()
 	product.Must(h.t, err)
@@ -203,7 +205,7 @@ func (h *host) mustRun(commands string) {
 	}
 }
 
-// run returns what the commands print on both streams. Variables carry over to the next call, as in one terminal.
+// run returns the combined stdout and stderr of shell commands. Variables carry over to the next call, as in one terminal session.
 func (h *host) run(commands string) (string, error) {
 	const keepVariables = `source "$SCRATCH/variables"; trap 'export -p >"$SCRATCH/variables"' EXIT; set -a` + "\n"
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.t.Context()), product.WaitTimeout)

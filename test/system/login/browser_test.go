@@ -16,11 +16,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// browser keeps cookies, and follows no redirect by itself.
+// browser is an HTTP client with which tests go through an OpenID Connect login step by step. It stores cookies, but follows no redirects.
 type browser struct{ httpclient.Client }
 
-// newBrowser connects to gateway for all host names. A URL with an IP address, such as the provider's, is opened directly.
-// gateway may have a port.
+// newBrowser returns a browser that sends the requests for all hostnames to gateway, which is "IP" or "IP:port".
+// URLs with an IP address, such as those of the identity provider, bypass the gateway.
 func newBrowser(gateway string, dial func(ctx context.Context, network, address string) (net.Conn, error)) browser {
 	jar, _ := cookiejar.New(nil) // it never fails
 	gatewayIP, gatewayPort, _ := strings.Cut(gateway, ":")
@@ -36,15 +36,16 @@ func newBrowser(gateway string, dial func(ctx context.Context, network, address 
 	}}
 }
 
-// browser runs on the client's machine.
+// newBrowser returns a browser without cookies, which runs in the client's network namespace and uses the gateway at address.
 func (l *lab) browser(address string) browser { return newBrowser(address, l.client.Dial) }
 
+// parseEcho decodes a response of the test backend, which describes the request that the backend received.
 func seenIn(a httpclient.Response) (s seen) {
-	_ = json.Unmarshal([]byte(a.Body), &s) // it stays empty for an answer of the gateway
+	_ = json.Unmarshal([]byte(a.Body), &s) // the result is empty if the gateway responded itself
 	return s
 }
 
-// send loads a page, unless headers ("Name: value") say otherwise.
+// send sends one request. By default it looks like a page navigation. headers, in the form "Name: value", override the defaults.
 func (b browser) send(method, to, form string, headers ...string) (httpclient.Response, error) {
 	got := b.Do(context.Background(), httpclient.Request{Method: method, URL: to, Body: form, Header: headers})
 	return got, got.Err
@@ -58,12 +59,14 @@ func (b browser) expect(page string, status int, headers ...string) error {
 	return err
 }
 
+// get loads a page, and fails the test unless the response has wantStatus.
 func (b browser) get(t *testing.T, page string, status int, headers ...string) httpclient.Response {
 	t.Helper()
 	var got httpclient.Response
 	product.Eventually(t, func() (err error) {
 		got, err = b.send(http.MethodGet, page, "", headers...)
-		if err == nil && got.Header.Get("Retry-After") != "" { // on a busy machine the probe of the provider may time out
+		// Retry if the gateway thinks that the provider is down. Its probe can time out on a busy machine.
+		if err == nil && got.Header.Get("Retry-After") != "" {
 			return fmt.Errorf("%s: %d %s", page, got.Status, got.Body)
 		}
 		return err
@@ -85,13 +88,13 @@ func locationOf(t *testing.T, a httpclient.Response) *url.URL {
 	return to
 }
 
-// authorize opens a page and logs in at the provider. It returns the URL of the callback, and does not open it.
+// authorize opens a protected page and logs in at the provider. It returns the gateway's callback URL without opening it.
 func (b browser) authorize(t *testing.T, page, user string) string {
 	t.Helper()
 	return b.follow(t, b.get(t, page, http.StatusSeeOther), user)
 }
 
-// follow is authorize for a login that has begun.
+// logInAtProvider follows the gateway's redirect to the provider, submits the login form, and returns the callback URL.
 func (b browser) follow(t *testing.T, begun httpclient.Response, user string) string {
 	t.Helper()
 	form := locationOf(t, b.get(t, locationOf(t, begun).String(), http.StatusFound))
@@ -100,7 +103,7 @@ func (b browser) follow(t *testing.T, begun httpclient.Response, user string) st
 	return locationOf(t, b.get(t, locationOf(t, done).String(), http.StatusFound)).String()
 }
 
-// login returns the answer of the callback, which must lead back to the page.
+// login performs a complete login. It returns the response of the callback, which must redirect back to the page.
 func (b browser) login(t *testing.T, page, user string) httpclient.Response {
 	t.Helper()
 	got := b.get(t, b.authorize(t, page, user), http.StatusSeeOther)
@@ -110,7 +113,7 @@ func (b browser) login(t *testing.T, page, user string) httpclient.Response {
 	return got
 }
 
-// sessionOf returns the session cookie that an answer sets, or nil.
+// sessionCookie returns the session cookie that a response sets, or nil.
 func sessionOf(a httpclient.Response) *http.Cookie {
 	for _, cookie := range a.Cookies() {
 		if strings.Contains(cookie.Name, "headgate-session-") {

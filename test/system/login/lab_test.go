@@ -1,6 +1,6 @@
-// Package login tests the login on two edge hosts that share a VIP, against the OpenID provider of zitadel/oidc: with Chromium
-// (web/tests/login.browser.ts), and with a client that can do what no browser would. A second test logs in at the oidc-provider
-// package of npm.
+// Package login tests headgate's OpenID Connect login against real identity providers. The main test runs two edge hosts that share a
+// virtual IP address (VIP), and the provider of zitadel/oidc. It uses both Chromium (web/tests/login.browser.ts) and an HTTP client
+// that can send requests which no browser would. A second test uses the npm package oidc-provider.
 package login
 
 import (
@@ -38,22 +38,24 @@ const (
 	logout         = "/.headgate/logout"
 )
 
+// lab is the test network: the two edge hosts, and the machine of the browser, the provider and the backend.
 type lab struct {
 	client *netns.Namespace
 	hosts  []*product.Gateway
 }
 
-// seen is what the backend answers.
+// backendEcho is the backend's response. It has the URI, X-User and Cookie of the request, and the IP of the edge host that sent it.
 type seen struct{ Target, User, Cookie, Edge string }
 
-// counts are those of test/programs/testprovider.
+// providerCounters are the statistics of test/programs/testprovider. Reuses counts refresh tokens that were used a second time.
 type counts struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
 	product.LookAt(t, "test/programs/testprovider")
 	lan, l := netns.NewLAN(t), &lab{client: netns.New(t)}
-	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") // Chromium cancels its requests whenever an address appears
+	// Turn IPv6 off, because Chromium cancels its requests whenever the interface gets a new address.
+	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1")
 	lan.Join(t, l.client, "eth0", netip.MustParsePrefix("192.0.2.200/24"))
 	l.startBackend(t)
 	manifests := objects(t, l.startProvider(t))
@@ -65,7 +67,8 @@ func newLab(t *testing.T) *lab {
 		g := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		product.Must(t, os.WriteFile(g.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
-		// The time-outs keep a busy machine from looking like a dead host. The second host takes the client for a load balancer.
+		// The timeouts are long, so that a busy machine does not cause a failover.
+		// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.
 		g.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}
@@ -121,7 +124,7 @@ func (l *lab) startBackend(t *testing.T) {
 	})
 }
 
-// startProvider returns its certificate.
+// startProvider starts the identity provider with the allowed redirect URIs, and returns its CA certificate. Closing its stdin stops it.
 func (l *lab) startProvider(t *testing.T) string {
 	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback,
 		"https://shop.example.com"+callback,
@@ -144,7 +147,7 @@ func (l *lab) startProvider(t *testing.T) string {
 	return started.CA
 }
 
-// provider changes settings of the provider, which are JSON.
+// configureProvider changes the provider's settings, which are given as JSON, and returns its counters.
 func (l *lab) provider(t *testing.T, settings string) (c counts) {
 	t.Helper()
 	got, err := l.browser("").send(http.MethodPost, issuer+"/control", settings, "Content-Type: application/json")
@@ -161,11 +164,11 @@ func (l *lab) servedBy(edge string) error {
 	return err
 }
 
-// retireFirst moves the VIP to the second host, and stops the first, which would go on serving the connections that it has.
+// failOverToSecondHost moves the VIP to the second host. It then stops the first host, which would keep serving its open connections.
 func (l *lab) retireFirst() error {
 	defer l.hosts[0].Stop()
 	return product.Poll(product.WaitTimeout, func() error {
-		said := l.hosts[0].Output("drain") // on a busy machine the other host may be unable to take the VIP for a moment
+		said := l.hosts[0].Output("drain") // retried, because on a busy machine the other host may not be ready
 		if err := l.servedBy("192.0.2.2"); err != nil {
 			return fmt.Errorf("%w; drain says %s", err, said)
 		}

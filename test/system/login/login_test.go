@@ -20,7 +20,10 @@ const (
 	shop          = "http://shop.example.com"
 )
 
-// The cases share the hosts and the provider, so they run one after the other.
+// TestLogin tests the OpenID Connect login on two edge hosts. The cases share the hosts and the identity provider, so they run in order.
+//
+// In the provider's settings, "seconds" is the lifetime of tokens, and "disabled" names a blocked user. A request with "Accept: */*"
+// imitates a script: without a session, it gets 401 instead of a redirect to the provider.
 func TestLogin(t *testing.T) {
 	l := newLab(t)
 	for _, c := range []struct {
@@ -50,7 +53,7 @@ func (l *lab) navigations(t *testing.T) {
 	b := l.browser(first)
 	for _, header := range []string{"Accept: application/json", "Sec-Fetch-Mode: cors", "Sec-Fetch-Mode: no-cors", "X-Requested-With: XMLHttpRequest"} {
 		if got := b.get(t, wiki+"/app", http.StatusUnauthorized, header); len(got.Cookies()) > 0 {
-			t.Errorf("%s begins an attempt: %v", header, got.Cookies())
+			t.Errorf("%s starts a login: %v", header, got.Cookies())
 		}
 	}
 	if got, err := b.send(http.MethodPost, wiki+"/app", "a=b"); err != nil || got.Status != http.StatusUnauthorized {
@@ -60,13 +63,14 @@ func (l *lab) navigations(t *testing.T) {
 		"code_challenge_method=S256", "nonce=", "scope=openid%20email%20profile%20offline_access")
 }
 
+// testSessionCookie checks that the cookie works on the other host, never reaches the backend, and is rejected if it was altered.
 func (l *lab) cookies(t *testing.T) {
 	cookie := sessionOf(l.browser(first).login(t, wiki+"/app", "staff"))
 	if !strings.HasPrefix(cookie.Name, "__Host-") || !cookie.Secure || !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode {
 		t.Errorf("the session cookie is %s", cookie.Raw)
 	}
 	b, sent := l.browser(second), cookie.Name+"="+cookie.Value
-	for range 4 { // a worker remembers the header
+	for range 4 { // repeated, because nginx workers cache the result for a Cookie header
 		for path, user := range map[string]string{"/app": "staff@example.test", "/app/healthz": ""} {
 			if got := seenIn(b.get(t, wiki+path, http.StatusOK, "Cookie: a=1; "+sent+"; b=2", "X-User: root")); got.User != user ||
 				got.Cookie != "a=1; b=2" {
@@ -79,7 +83,7 @@ func (l *lab) cookies(t *testing.T) {
 		b.get(t, wiki+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
 	}
 
-	// Two hosts with the same policy, and two policies with the same Secret.
+	// A cookie must work neither for another hostname with the same policy, nor for another policy with the same Secret.
 	cookie = sessionOf(l.browser(first).login(t, shop+"/admin", "staff"))
 	other := sessionOf(l.browser(first).login(t, shop+"/groups", "guest"))
 	for range 4 {
@@ -89,19 +93,20 @@ func (l *lab) cookies(t *testing.T) {
 	}
 }
 
+// testCallbacks sends valid, repeated and forged requests to the URL to which the provider redirects after a login.
 func (l *lab) callbacks(t *testing.T) {
 	b := l.browser(first)
 	to := b.authorize(t, wiki+"/app/page?a=%2F&b=//other.example.com", "staff")
 	contains(t, l.browser(first).get(t, to, http.StatusBadRequest).Body, "another browser")
 	b.get(t, strings.Replace(to, "state=", "state=A", 1), http.StatusBadRequest)
 	b.get(t, strings.Replace(to, wiki, shop, 1), http.StatusBadRequest)
-	for range 2 { // the second is the Back button
+	for range 2 { // the second request imitates the browser's Back button
 		if got := b.get(t, to, http.StatusSeeOther).Header.Get("Location"); got != wiki+"/app/page?a=%2F&b=//other.example.com" {
 			t.Errorf("the login leads to %s", got)
 		}
 	}
 
-	// The code of one attempt with the state of another: PKCE refuses it.
+	// PKCE must reject an authorization code from one login together with the state of another login.
 	b = l.browser(first)
 	stolen, err := url.Parse(l.browser(first).authorize(t, wiki+"/app", "staff"))
 	product.Must(t, err)
@@ -115,10 +120,11 @@ func (l *lab) callbacks(t *testing.T) {
 	product.Mentions(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wiki+"/app", http.StatusUnauthorized, "Accept: */*")
 
-	// A path that looks like a host stays on this one.
+	// A path that starts with "//other.example.com" must not become a redirect to that site.
 	l.browser(first).login(t, shop+"//other.example.com/../admin", "staff")
 }
 
+// testLoginsPerRoute checks that two policies on one hostname have separate sessions, and that one logout ends both.
 func (l *lab) routes(t *testing.T) {
 	b := l.browser(first)
 	b.login(t, shop+"/admin", "staff")
@@ -135,10 +141,10 @@ func (l *lab) routes(t *testing.T) {
 	b.login(t, shop+"/groups", "guest")
 	contains(t, locationOf(t, b.get(t, shop+logout, http.StatusSeeOther)).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shop+"/bye"))
 
-	// Only this path of the host is served without TLS.
+	// The login must work over plain HTTP, although this is the hostname's only path without TLS.
 	b.login(t, "http://wiki.example.com/x", "staff")
 
-	// The login is that of a wildcard, and the name has rules of its own.
+	// Here the policy belongs to a wildcard hostname, while the exact hostname also has routes of its own.
 	b.login(t, "http://a.teams.example.com/app", "guest")
 	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
 }
@@ -152,11 +158,12 @@ func (l *lab) errors(t *testing.T) {
 		contains(t, l.hosts[0].Output("explain", wiki+path), "exact "+path)
 	}
 
-	// Of 400 groups, the session keeps the one that is named. If all are to be forwarded, the user gets an error and no loop.
+	// The user "busy" is in 400 groups. The session stores only the group that the policy names, so the login works.
+	// A policy that forwards all groups must show an error instead of causing a redirect loop.
 	b.login(t, wiki+"/app", "busy")
 	b.get(t, wiki+"/app", http.StatusOK)
 	contains(t, b.get(t, b.authorize(t, shop+"/groups", "busy"), http.StatusBadGateway).Body, "forward fewer claims")
-	// That does not concern the other login of the host.
+	// That error must not affect the other policy on the same hostname.
 	b.login(t, shop+"/admin", "busy")
 	b.get(t, shop+"/admin", http.StatusOK)
 }
@@ -181,7 +188,8 @@ func (l *lab) copied(t *testing.T) {
 	}
 }
 
-// The second host hears of a refresh and of a logout from the first. The provider would end a login whose refresh token it gets twice.
+// testSessionEventsReachOtherHost checks that the second host learns of a token refresh and a logout on the first host.
+// It must not repeat the refresh, because the provider ends a session whose refresh token is used twice.
 func (l *lab) shared(t *testing.T) {
 	sent := func(c *http.Cookie) []string { return []string{"Accept: */*", "Cookie: " + c.Name + "=" + c.Value} }
 	product.Eventually(t, func() error { // a busy machine may lose a message
@@ -201,9 +209,9 @@ func (l *lab) shared(t *testing.T) {
 			if got, err = l.browser(second).send(http.MethodGet, wiki+"/app", "", old...); err == nil && got.Status != http.StatusOK {
 				err = fmt.Errorf("the old cookie gets %d", got.Status)
 			} else if err == nil && len(got.Cookies()) > 0 {
-				break // the session was due on this host, too
+				break // the second host has sent a refreshed cookie too
 			}
-			time.Sleep(100 * time.Millisecond) // the pace of a client
+			time.Sleep(100 * time.Millisecond)
 		}
 		if after := l.provider(t, "{}"); err == nil && after.Reuses != before.Reuses {
 			err = errors.New("the second host has used the refresh token again")
@@ -212,7 +220,8 @@ func (l *lab) shared(t *testing.T) {
 	})
 }
 
-// What a route does to the answers of its backend must not reach the cookies of the login, nor let a cache share them.
+// testRouteFiltersSkipLoginCookies uses routes that modify the headers of responses.
+// Those changes must neither alter the login's cookies, nor allow a shared cache to store them.
 func (l *lab) changed(t *testing.T) {
 	l.provider(t, `{"seconds": 1}`)
 	for _, page := range []string{wiki + "/x", shop + "/static"} {
@@ -253,7 +262,7 @@ func (l *lab) cache(t *testing.T) {
 	l.browser(first).get(t, shop+"/static/page", http.StatusUnauthorized, "Accept: */*")
 }
 
-// The load balancer ends TLS. Only the second host trusts it.
+// testBehindLoadBalancer imitates a load balancer that terminates TLS and sets X-Forwarded-Proto. Only the second host trusts that header.
 func (l *lab) balanced(t *testing.T) {
 	const secure, overTLS = "https://shop.example.com", "X-Forwarded-Proto: https"
 	got := locationOf(t, l.browser(first).get(t, shop+"/admin", http.StatusSeeOther, overTLS)).Query().Get("redirect_uri")
@@ -271,7 +280,8 @@ func (l *lab) balanced(t *testing.T) {
 	b.get(t, shop+"/admin", http.StatusUnauthorized, "Accept: */*", sent(sessionOf(done)))
 }
 
-// chromium leaves the VIP on the second host.
+// testWithChromium runs the Playwright tests, which trigger a failover with a request to port 7001.
+// It must be the last case, because it leaves the first host stopped.
 func (l *lab) chromium(t *testing.T) {
 	product.LookAt(t, "web/tests", "web/playwright.config.ts", "web/package-lock.json")
 	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))

@@ -18,10 +18,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// npmLab is one gateway on loopback, with a login at npm's oidc-provider (web/tests/oidc-provider.mjs).
+// npmLab is a gateway on loopback whose OpenID Connect login uses the npm package oidc-provider (web/tests/oidc-provider.mjs).
 //
-// That provider follows the specification strictly: it ignores offline_access unless the request has prompt=consent. So the host
-// plain.test gets no refresh token, and consent.test gets one. The latter's client also has signed userinfo and client_secret_post.
+// That provider follows the specification strictly: it ignores offline_access unless the request has prompt=consent. So the site
+// plain.test gets no refresh token, while consent.test gets one. consent.test also uses signed userinfo and client_secret_post.
 type npmLab struct {
 	gateway *product.Gateway
 	issuer  string
@@ -34,6 +34,7 @@ const npmClients = `[
    "grant_types": ["authorization_code", "refresh_token"], "post_logout_redirect_uris": ["http://consent.test/bye"],
    "token_endpoint_auth_method": "client_secret_post", "userinfo_signed_response_alg": "RS256"}]`
 
+// npmSite is the template for one site. Its arguments are the client secret, the issuer, and more fields of the oidc block.
 const npmSite = `{apiVersion: v1, kind: Secret, metadata: {name: NAME}, stringData: {clientID: NAME, clientSecret: %q}}
 ---
 apiVersion: headgate.io/v1alpha1
@@ -74,7 +75,7 @@ func newNPMLab(t *testing.T) *npmLab {
 	return l
 }
 
-// startProvider returns its certificate.
+// startProvider starts the provider, and returns its self-signed certificate. Closing its stdin stops it.
 func (l *npmLab) startProvider(t *testing.T) []byte {
 	issuer, err := url.Parse(l.issuer)
 	product.Must(t, err)
@@ -102,7 +103,7 @@ func (l *npmLab) startProvider(t *testing.T) []byte {
 	return ca
 }
 
-// browser sends the requests for all host names to the gateway.
+// newBrowser returns an HTTP client with an empty cookie jar, which sends the requests for all hostnames to the gateway.
 func (l *npmLab) browser() browser { return newBrowser(l.gateway.HTTP, new(net.Dialer).DialContext) }
 
 // arrive follows redirects, and returns the page at which they end.
@@ -145,7 +146,8 @@ func (l *npmLab) deleteUser(t *testing.T, user string) {
 	product.Must(t, err)
 }
 
-// awaitRecheck loads a page until headgate redirects it to the provider, and returns the page at which the browser then arrives.
+// awaitRecheck waits until headgate rechecks a session that has no refresh token, by redirecting the browser to the provider with
+// prompt=none. It follows the redirects, and returns the final response.
 func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.Response {
 	t.Helper()
 	var got httpclient.Response
@@ -159,6 +161,7 @@ func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.R
 	return b.arrive(t, got)
 }
 
+// fromScript is a header that makes a request look like a script's. Without a session, it gets 401 instead of a redirect.
 const fromScript = "Accept: */*"
 
 func TestWithOIDCProviderOfNPM(t *testing.T) {
@@ -193,7 +196,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		b.get(t, page, http.StatusUnauthorized, fromScript)
 	})
 
-	// The provider never sends this browser back. lua/spec/login tests that its scripts get 401 a minute later.
+	// The provider never redirects a deleted user back to the gateway. lua/spec/login tests that the user's scripts get 401 a minute later.
 	t.Run("a deleted user gets no page after a recheck", func(t *testing.T) {
 		t.Parallel()
 		b, page := l.browser(), "http://plain.test/"

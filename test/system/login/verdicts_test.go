@@ -8,7 +8,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// refusedUser: a user whom allow refuses learns which account is signed in, and the administrator learns why.
+// testRefusedUser logs in as a user whom the policy's `allow` rules reject. The 403 page must name the account, offer a logout link,
+// and escape the request ID. The proxy's log must tell the administrator which rule failed.
 func (l *lab) refusedUser(t *testing.T) {
 	const page = "http://a.teams.example.com/app"
 	b := l.browser(first)

@@ -22,7 +22,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The worker has fewer file descriptors than proxy.workerConnections needs. The protection must start before they run out.
+// Requests pile up at a backend that never responds, while the nginx worker has fewer file descriptors than proxy.workerConnections
+// needs. The proxy must start rejecting those requests before the descriptors run out, so that other Services keep working.
 func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("prlimit"))
@@ -41,17 +42,18 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	e.floodHung(t, client, flood.Hung, 512)
 	check()
 	named := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
-	product.Until(t, "the status names the user of the descriptors", func() bool { return named.MatchString(e.Output("status")) })
+	product.Until(t, "the status names the Service that holds the descriptors", func() bool { return named.MatchString(e.Output("status")) })
 }
 
-// Each slow upload holds a temporary file. With HTTP/2, a few connections carry more uploads than the worker has file descriptors.
+// Each slow upload holds a temporary file. With HTTP/2, a few connections can carry more uploads than the worker has file descriptors.
+// The proxy must reject the excess uploads with 507, and keep serving another client (the neighbour).
 func TestSlowUploadsOverHTTP2(t *testing.T) {
 	t.Parallel()
-	const openFiles = 2*connections + 1024
+	const openFiles = 2*connections + 1024 // the worker's limit of file descriptors
 	const sessions = 22
 	const streams = 100
 	e := startEdge(t, 1, "")
-	half := make([]byte, 20_000)
+	half := make([]byte, 20_000) // each upload sends only the first half of its body
 	var refused atomic.Int64
 	for range sessions {
 		session := e.client(flood.HTTP2, floodIP).NewSession()
@@ -75,13 +77,14 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(half)), int64(len(half))))
 }
 
-// Temporary files can use up the descriptors while connections are left. Lowering the limit of a running worker has the same effect.
+// A worker that has run out of file descriptors must appear as full on its control socket, not as hung, and must recover afterwards.
+// In production, temporary files can cause this state. The test lowers the limit of the running worker instead.
 func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("prlimit"))
 	const openFiles = 128
 	e := startEdge(t, 1, "")
-	e.ProxyIsKilled = true // nginx logs each failed accept as critical
+	e.ProxyIsKilled = true // tolerates critical log lines, which nginx writes for each failed accept
 	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
 		var owner unix.Stat_t
 		product.Must(t, unix.Stat(fmt.Sprint("/proc/", pid), &owner))

@@ -1,4 +1,5 @@
-// Package overload_test offers a real proxy more connections than it has, and checks what its other users notice.
+// Package overload_test floods a real proxy with more connections than it can hold, and checks that unrelated clients and Services
+// keep working. The tests call such an unrelated client the neighbour.
 package overload_test
 
 import (
@@ -19,13 +20,13 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// connections is proxy.workerConnections.
+	// workerConnections is the connection limit of each nginx worker.
 	connections = 512
 	floodIP     = "127.0.0.7"
 	neighbourIP = "127.0.0.8"
 )
 
-// edge is a gateway that serves a flood.Site.
+// edge is a gateway with the two applications of a flood.Site: one is healthy, and the other never responds.
 type edge struct {
 	*product.Gateway
 	site *flood.Site
@@ -65,7 +66,7 @@ func mustGet(t *testing.T, c flood.Client, application string) {
 	}
 }
 
-// inSteps adds clients in small groups, while a neighbour's requests must succeed.
+// floodInBatches calls add for eight flooding clients at a time. After each batch, a request of the neighbour must succeed.
 func inSteps(t *testing.T, neighbour flood.Client, clients int, add func(count int)) {
 	t.Helper()
 	const group = 8
@@ -75,8 +76,8 @@ func inSteps(t *testing.T, neighbour flood.Client, clients int, add func(count i
 	}
 }
 
-// expectUndisturbed opens WebSockets. Its result checks that they still work, that a change is applied, and that nginx was not
-// reloaded.
+// expectUndisturbed opens WebSockets before a flood. Call the returned function after the flood has started. It checks that the
+// WebSockets still work, that a new route takes effect, and that nginx was not reloaded.
 func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets int) (check func()) {
 	reloads := e.Status(t).Reloads
 	open, err := neighbour.OpenWebSockets(t.Context(), webSockets)
@@ -94,11 +95,12 @@ func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets
 	}
 }
 
-// floodHung sends requests that end up at the hung backend, and checks that each either waits there or is shed.
+// floodHungBackend sends requests that depend on the hung backend.
+// Each request must either wait at that backend, or be shed with 503 and Retry-After.
 func (e edge) floodHung(t *testing.T, c flood.Client, application string, requests int) {
 	t.Helper()
 	var f flood.Flood
-	// The neighbour has the same IP address, as it would behind NAT.
+	// The same client serves as the neighbour, like two users behind one NAT address.
 	inSteps(t, c, requests, func(count int) { f.Request(t.Context(), c, application, count) })
 	product.Until(t, "each request waits or has a response", func() bool {
 		return e.site.Waiting.Load()+f.Shed.Load()+f.Failed.Load() >= int64(requests)

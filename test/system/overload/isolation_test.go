@@ -14,6 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Requests to a backend that never responds would use up all of nginx's connections. The proxy must shed the excess requests and
+// report the Service, while an unrelated client (the neighbour) notices nothing.
 func TestHungService(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -22,7 +24,7 @@ func TestHungService(t *testing.T) {
 	}{
 		{flood.HTTP1, 4, 4 * connections},
 		{flood.TLS, 1, connections},
-		{flood.HTTP2, 1, 2 * connections}, // a stream takes one connection, not two
+		{flood.HTTP2, 1, 2 * connections}, // streams share the client connection, so each needs only a backend connection
 	} {
 		t.Run(string(c.protocol), func(t *testing.T) {
 			t.Parallel()
@@ -41,6 +43,7 @@ func TestHungService(t *testing.T) {
 	}
 }
 
+// The healthy Service holds half of the connections with WebSockets. The proxy must still shed only the hung Service's requests.
 func TestHungServiceBesideALargerHealthyOne(t *testing.T) {
 	t.Parallel()
 	e := startEdge(t, 1, "")
@@ -60,6 +63,8 @@ func TestHungAuthenticationServer(t *testing.T) {
 	e.floodHung(t, e.client(flood.HTTP1, floodIP), "login", connections)
 }
 
+// Clients send the start of a request and then stall, as in a Slowloris attack.
+// The proxy must close their connections, but not an older slow request from another IP address.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -84,7 +89,7 @@ func TestSlowClients(t *testing.T) {
 
 			slow := e.client(c.protocol, floodIP)
 			if c.bytes == flood.PartialHandshake {
-				slow.Protocol = flood.HTTP1
+				slow.Protocol = flood.HTTP1 // use plain TCP to the HTTPS port, because the test writes the TLS bytes itself
 			}
 			var f flood.Flood
 			inSteps(t, neighbour, 2*connections, func(count int) { f.Stall(t.Context(), slow, c.bytes, count) })
@@ -120,7 +125,8 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
 }
 
-// nginx gives a worker 16 new connections in a row. Even a small worker must keep them until their first bytes arrive.
+// nginx can hand one worker 16 new connections in a row. Even a small worker that is full of slow clients must keep those connections
+// open until their first bytes arrive.
 func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	t.Parallel()
 	e := edge{site: flood.NewSite(t, "127.0.0.1")}
@@ -144,7 +150,7 @@ func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	}
 }
 
-// beginRequest sends the start of a request. Its result sends the rest, and expects status 200.
+// beginRequest sends the start of a request. The returned function sends the rest, and expects status 200.
 func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest string)) {
 	conn, err := c.Dial(t.Context())
 	product.Must(t, err)
@@ -154,7 +160,7 @@ func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest 
 	return func(rest string) {
 		t.Helper()
 		const want = "HTTP/1.1 200"
-		_, _ = io.WriteString(conn, rest) // the read fails too
+		_, _ = io.WriteString(conn, rest) // if the write fails, the read fails too
 		if got, err := io.ReadAll(io.LimitReader(conn, int64(len(want)))); string(got) != want {
 			t.Fatalf("a slow request from %s got %q, error %v", c.SourceIP, got, err)
 		}
@@ -172,6 +178,7 @@ func TestSlowClientsFromManyAddresses(t *testing.T) {
 	})
 }
 
+// A trusted proxy carries many users, so its slow uploads must survive even though they all come from one IP address.
 func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 	t.Parallel()
 	e := startEdge(t, 1, `trustedProxies: ["2001:db8::/32", 127.0.0.8/29]`)
@@ -183,11 +190,11 @@ func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 	var f flood.Flood
 	inSteps(t, proxy, connections, func(count int) { f.Stall(t.Context(), e.client(flood.HTTP1, floodIP), flood.PartialBody, count) })
 	for _, finish := range uploads {
-		finish(strings.Repeat("x", 99))
+		finish(strings.Repeat("x", 99)) // the rest of the body
 	}
 }
 
-// A burst leaves many idle connections to its backend. They must not keep another Service from using the worker.
+// A burst of requests leaves many idle keep-alive connections to its backend. The worker must close them when another Service needs room.
 func TestPooledConnectionsGiveWay(t *testing.T) {
 	t.Parallel()
 	const burst = connections / 3
@@ -209,6 +216,7 @@ func TestPooledConnectionsGiveWay(t *testing.T) {
 
 	open, err := client.OpenWebSockets(t.Context(), connections)
 	defer open.CheckAndClose()
+	// Each WebSocket takes two connections: one to the client and one to the backend.
 	if percent := 100 * 2 * len(open) / connections; percent < 75 || err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("WebSockets could use %d %% of the connections, and the next one got: %v", percent, err)
 	}

@@ -18,6 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// An nginx that has no free connection is overloaded, not dead. The host must not reload it, and must not report it as unhealthy,
+// because that would move the virtual IP address (VIP) and the flood to the other host.
 func TestFullHostKeepsItsVIP(t *testing.T) {
 	t.Parallel()
 	lab := hosts.New(t)
@@ -40,8 +42,9 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 
 	e.floodHung(t, client, flood.Hung, connections)
 
-	// Clients cannot take the reserve. Use it up through the control socket, whose connections are never reclaimed.
-	owner.ProxyIsKilled = true // nginx logs an alert for each connection that it drops
+	// The proxy reserves some connections that clients cannot take. To fill the worker completely, use them up through the control
+	// socket, whose connections the proxy never closes to make room.
+	owner.ProxyIsKilled = true // tolerates the alert that nginx logs for each dropped connection
 	reloads := owner.Status(t).Reloads
 	filling, release := context.WithCancel(t.Context())
 	defer release()
@@ -64,7 +67,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	}
 }
 
-// occupy holds some more connections to a unix socket until ctx ends.
+// holdConnections opens up to 16 connections to a Unix socket, and keeps them busy with an unfinished request until ctx ends.
 func occupy(ctx context.Context, socket string) {
 	for range 16 {
 		if conn, err := net.Dial("unix", socket); err == nil {

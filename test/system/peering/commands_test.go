@@ -16,6 +16,8 @@ func TestMain(m *testing.M) {
 	product.Main(m, &binary)
 }
 
+// The router first uses another AS number than headgate expects. `headgate bgp status` must name that fault, and `headgate doctor`
+// must print the fix. Once the router is corrected, the session must come up.
 func TestStatusAndDoctor(t *testing.T) {
 	t.Parallel()
 	l := viplab.New(t, viplab.Config{
@@ -26,7 +28,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		out := ""
 		defer func() { t.Log(out) }()
 		until(t, want, l.Router.Tail, func() bool {
-			out, _ = l.Hosts[0].Command(t, command...) // a fault is exit code 1
+			out, _ = l.Hosts[0].Command(t, command...) // the command exits with 1 while it reports a fault
 			return strings.Contains(out, want)
 		})
 	}

@@ -1,4 +1,4 @@
-// Package peering_test runs the BGP speaker against FRR, BIRD and OpenBGPD in network namespaces.
+// Package peering_test runs headgate's BGP speaker against the routers FRR, BIRD and OpenBGPD in network namespaces.
 package peering_test
 
 import (
@@ -23,23 +23,24 @@ import (
 )
 
 var (
+	// The virtual IP addresses (VIPs) that the speakers announce.
 	vip4, vip6 = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
 	both       = []netip.Addr{vip4, vip6}
 	everything = bgpconfig.Join([]bgpconfig.Range{
 		{First: netip.MustParseAddr("198.51.0.0"), Last: netip.MustParseAddr("198.51.255.255")},
 		{First: netip.MustParseAddr("2001:db8:ffff::"), Last: netip.MustParseAddr("2001:db8:ffff::ffff")},
 	})
-	// patientBFD survives a busy machine.
+	// slowBFD detects a failure only after 10 s, so that a busy machine does not bring a session down.
 	patientBFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
 )
 
-// host is a speaker on a link of its own to the router.
+// host is a BGP speaker in its own network namespace, with its own link and subnet to the router.
 type host struct {
 	*bgp.Speaker
 	viplab.Subnet
 	namespace *netns.Namespace
 	router    *viplab.Router
-	peer      bgpconfig.Peer
+	peer      bgpconfig.Peer // the speaker's configuration of the router
 	announces bgpconfig.Advertisement
 	stop      func()
 }
@@ -54,7 +55,8 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 	}
 }
 
-// attach connects a host, and adds it to the router's neighbors. change may alter the settings of both.
+// attachHost connects a new host to the router, and configures both sides of a BGP session.
+// If customize is not nil, it can change the host's settings and the router's neighbor entry.
 func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)) *host {
 	h := &host{
 		namespace: labhost.NewEdge(t, "edge").Namespace, router: r, announces: bgpconfig.Advertisement{Ranges: everything, From: bgpconfig.All},
@@ -75,6 +77,7 @@ func (h *host) plan() bgpconfig.Plan {
 	return bgpconfig.Plan{Peers: []bgpconfig.Peer{h.peer}, Advertisements: []bgpconfig.Advertisement{h.announces}}
 }
 
+// start runs the speaker until stop is called or the test ends, and announces the addresses.
 func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	h.Speaker = bgp.New(h.Host4.String(), slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", h.Host4))
 	h.Within = h.namespace.Do
@@ -87,6 +90,7 @@ func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	t.Cleanup(h.stop)
 }
 
+// session returns the status of the first BGP session, or the zero value if there is none.
 func (h *host) session() bgpconfig.Session {
 	return append(h.Status().Sessions, bgpconfig.Session{})[0]
 }
@@ -96,15 +100,16 @@ func (h *host) until(t *testing.T, what string, holds func() bool) {
 	until(t, what, func() string { return fmt.Sprintf("%+v\n%s", h.Status(), h.router.Tail()) }, holds)
 }
 
+// waitUntil polls a condition. On a timeout, it fails the test with the output of diagnostics.
 func until(t *testing.T, what string, state func() string, holds func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(2 * viplab.WaitTimeout)
 	backoff := retry.Backoff{Initial: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 	for pause := backoff.Initial; !holds(); pause = backoff.Next(pause) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: not so: %s", what, state())
+			t.Fatalf("timed out waiting for %q: %s", what, state())
 		}
-		time.Sleep(pause) // routers give no sign
+		time.Sleep(pause) // the routers offer no event to wait for
 	}
 }
 
@@ -114,6 +119,7 @@ func (h *host) routed(t *testing.T, a netip.Addr, hops ...netip.Addr) {
 	h.until(t, "the next hops of "+a.String(), func() bool { return slices.Equal(h.router.NextHops(t, a), hops) })
 }
 
+// awaitRouteDetails waits until the router's listing of a prefix contains all the texts.
 func (h *host) shows(t *testing.T, prefix string, texts ...string) {
 	t.Helper()
 	shown := ""

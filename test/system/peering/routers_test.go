@@ -18,7 +18,8 @@ import (
 	"headgate/vip/bgp"
 )
 
-// One host speaks IPv4 with a password, the other IPv6 with one; both announce both families.
+// Two hosts announce the same IPv4 and IPv6 addresses, one over an IPv4 session and one over an IPv6 session, both with a password.
+// The router's next hops must be correct after rapid announcements and withdrawals, a restart of a host, and a restart of the router.
 func TestFlapsAndRestarts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		a := attach(t, r, func(h *host, n *viplab.Neighbor) {
@@ -51,7 +52,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 		a.routed(t, vip4, b.Host4)
 		a.routed(t, vip6, b.Host6)
 		if a.Reach(vip6) == bgp.Unreached || a.Reach(a.Host4) != bgp.Unreached {
-			t.Error("the session reaches other addresses than those of the plan")
+			t.Error("Reach must report exactly the addresses in the advertised ranges as reachable")
 		}
 		a.Announce(both)
 		shared()
@@ -72,13 +73,14 @@ func TestFlapsAndRestarts(t *testing.T) {
 	})
 }
 
-// deletions watches the router's kernel. The function that it returns ends that, and lists the destinations of the routes that were deleted.
+// watchRouteDeletions watches the router's kernel routes. The returned function stops that, and returns the deleted destinations.
 func deletions(t *testing.T, r *viplab.Router) func() []netip.Addr {
 	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
 	if err := r.Namespace.Do(func() error { return netlink.RouteSubscribe(updates, done) }); err != nil {
 		t.Fatal(err)
 	}
 	return func() (deleted []netip.Addr) {
+		// Add a marker route. When its update arrives, all earlier updates have been read.
 		last := &netlink.Route{Dst: netlink.NewIPNet(netip.MustParseAddr("192.0.2.99").AsSlice()), Type: syscall.RTN_BLACKHOLE}
 		if err := r.Namespace.Netlink().RouteAdd(last); err != nil {
 			t.Fatal(err)
@@ -95,6 +97,7 @@ func deletions(t *testing.T, r *viplab.Router) func() []netip.Addr {
 	}
 }
 
+// The test checks path attributes over an eBGP and an iBGP session, live reconfiguration, and 1,000 routes at once.
 func TestAttributesAndManyAddresses(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
 		attributes := bgpconfig.Attributes{
@@ -118,7 +121,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal.shows(t, "198.51.100.0/24", append(rest, preference)...)
 		internal.stop()
 
-		// New attributes, another peer and other hosts leave the session alone.
+		// Changing the attributes or the peer's list of hosts, or adding a second peer, must not reset the session.
 		drops := external.session().Drops
 		external.announces.Communities, external.peer.Hosts = []bgpconfig.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
@@ -144,6 +147,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 	})
 }
 
+// Each case misconfigures one session. The status must name the right fault and give a hint, but never show the password ("hidden").
 func TestFaultsAreToldApart(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		wrong, open := passwordFile(t, "hidden"), passwordFile(t, "hidden")
@@ -182,7 +186,7 @@ func TestFaultsAreToldApart(t *testing.T) {
 		for i := range cases {
 			cases[i].host = attach(t, r, cases[i].change)
 		}
-		// Neither router knows TCP-AO, and few kernels do. In no case may the session come up unsigned.
+		// Neither router supports the TCP Authentication Option (TCP-AO), and few kernels do. The session must fail, not fall back to plain TCP.
 		ao := attach(t, r, func(h *host, _ *viplab.Neighbor) {
 			h.peer.Password, h.peer.AO = "hidden", bgpconfig.AO{Algorithm: bgpconfig.HMACSHA1}
 		})
@@ -201,12 +205,13 @@ func TestFaultsAreToldApart(t *testing.T) {
 			s := ao.session()
 			return s.Fault == bgpconfig.WrongPassword || s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
 		})
+		// A corrected password file must take effect without a restart.
 		writePassword(t, wrong, "sesame")
 		cases[0].host.routed(t, vip4, cases[0].host.Host4)
 	})
 }
 
-// The hold time is ten minutes, so only BFD can take the routes away.
+// A directly connected host and a multihop host go silent. The hold time is ten minutes, so only BFD can remove their routes in time.
 func TestBFDFindsDeadHosts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
 		standard := bgpconfig.BFD{Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier}
@@ -216,7 +221,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 			h.peer.Address, h.peer.Multihop, h.peer.BFD = netip.AddrPortFrom(near.Router4, 179), true, standard
 			n.Multihop, n.BFD = near.Router4, true
 		})
-		// A routing daemon on the host itself has the ports of BGP and BFD.
+		// Another routing daemon on the host already listens on the BGP and BFD ports. The speaker must work anyway.
 		local := viplab.RouterIn(t, software, near.namespace)
 		local.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
 		local.Start(t)
@@ -229,7 +234,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 			if err := h.namespace.Netlink().RouteAdd(silence); err != nil {
 				t.Fatal(err)
 			}
-			h.routed(t, address)
+			h.routed(t, address) // without next hops, this waits until the route is gone
 			h.until(t, "the host has noticed, too", func() bool { return !h.Established() })
 			if err := h.namespace.Netlink().RouteDel(silence); err != nil {
 				t.Fatal(err)
@@ -239,6 +244,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 	})
 }
 
+// During a graceful restart, the router must keep both routes. It must drop the route that the new speaker does not announce again.
 func TestGracefulRestart(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		h := attach(t, r, func(h *host, n *viplab.Neighbor) {
@@ -250,7 +256,7 @@ func TestGracefulRestart(t *testing.T) {
 		h.until(t, "BFD is up", func() bool { return h.session().BFD == "up" })
 		h.KeepRoutes()
 		h.stop()
-		time.Sleep(300 * time.Millisecond) // a router that drops the routes has then done so, as a rule
+		time.Sleep(300 * time.Millisecond) // gives the router time to drop the routes by mistake
 		if routes := r.Routes(t); len(routes) != 2 {
 			t.Errorf("routes during the restart: %v\n%s", routes, r.Tail())
 		}
@@ -276,7 +282,8 @@ func TestHostWithoutIPv4AnnouncesIPv4(t *testing.T) {
 	h.routed(t, vip4)
 }
 
-// The host has two sessions. BFD fails on one, while its TCP still passes.
+// A firewall blocks BFD on one session, while BGP itself still works. The host must keep announcing over that session while it has no
+// other, and must stop as soon as a healthy second session exists.
 func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		h := attach(t, r, func(h *host, n *viplab.Neighbor) {
