@@ -5,14 +5,18 @@ import (
 	"time"
 )
 
-// What the detectors of the world do; vip/heartbeat does the same with its defaults.
+// This file is the heartbeat layer of the failover simulation in world_test.go, and stands in for vip/heartbeat. It carries each
+// host's state to the other hosts with random loss, duplication and delay, and reports hosts whose heartbeats stop. A boot number
+// identifies one run of a host's process, so that timers and packets of an earlier run can be ignored.
+//
+// These timings match the defaults of vip/heartbeat.
 const (
 	heartbeat  = 50 * time.Millisecond
 	deadAfter  = 3 * heartbeat
-	quietAfter = 2 * heartbeat
+	quietAfter = 2 * heartbeat // the early warning before deadAfter
 )
 
-// Publish implements Publisher.
+// Publish implements Publisher. If the host simulates an older release, it first removes the fields that this release lacks.
 func (h *simHost) Publish(state []byte) {
 	if len(state) > MaxMessageBytes {
 		h.w.fail("%s publishes %d bytes", h.name, len(state))
@@ -32,7 +36,7 @@ func (h *simHost) Publish(state []byte) {
 	h.send()
 }
 
-// beat sends the newest state to everybody.
+// heartbeatLoop sends the host's newest state at every interval, until this run of the process ends.
 func (h *simHost) beat(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
@@ -64,7 +68,8 @@ func (h *simHost) send() {
 
 func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 	h.give(h.boot, func(m *machine) {
-		// The detectors believe a process once it proved that it lives, and then no earlier one; nor one whose end was proven.
+		// Like vip/heartbeat, drop a packet if its process is known to have crashed, if a newer process has replaced it, or if it ended
+		// before any of its packets was accepted.
 		if lives := from.machine != nil && from.boot == boot; h.dead[from.index] == boot || boot < h.believed[from.index] || !lives && boot != h.believed[from.index] {
 			return
 		}
@@ -77,7 +82,7 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 	})
 }
 
-// detect says who fell silent.
+// timeoutLoop checks every 10 ms for hosts whose heartbeats are overdue (MemberQuiet) or have timed out (MemberSilent).
 func (h *simHost) detect(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return

@@ -10,53 +10,56 @@ import (
 	"headgate/vip/grade"
 )
 
-// simHost is one host: a kernel, a proxy, and a speaker that may be dead or asleep.
+// simHost is one host in the failover simulation of world_test.go. It has a fake kernel, a fake proxy, and a process that runs the
+// real state machine for virtual IPs (VIPs). Tests can kill or pause the process, and freeze or power off the whole host.
 type simHost struct {
 	w        *world
 	index    int
 	name     election.Host
 	hardware net.HardwareAddr
-	offset   time.Duration // of its clock
-	rate     float64       // of its clock
-	frozen   time.Duration // of its clock: the time that the whole host did not exist
+	offset   time.Duration
+	rate     float64       // simulates drift; 1 is exact
+	frozen   time.Duration // the total time for which the host and its clock were frozen
 
-	machine  *machine
-	boot     uint64
-	asleep   bool // the process is stopped; the kernel lives
-	vanished bool // the whole host is stopped, like a virtual machine that moves
+	machine  *machine // nil while there is no process
+	boot     uint64   // counts the starts of the process, so that events for an earlier process can be dropped
+	asleep   bool     // the process is paused, but the kernel still works
+	vanished bool     // the whole host is frozen, like a virtual machine during a migration
 	off      bool
-	waiting  []func() // what the process finds in its queues when it wakes up
-	wake     uint64   // serial of the timer that counts
+	waiting  []func() // the events that the process will handle when it resumes
+	wake     uint64   // the ID of the latest timer; earlier timers are ignored
 
 	proxy  bool
-	hangs  bool // the proxy says nothing, and serves nobody
+	hangs  bool // the proxy runs, but does not respond
 	linkUp bool
 	kernel map[netip.Addr]simAddress
 	watch  []Address
-	refuse error
-	// diesAfterAnnouncing ends the process after its next announcement, before its word about it is out.
+	refuse error // if set, the kernel refuses to add or refresh addresses
+	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set in between.
 	diesAfterAnnouncing, dying bool
-	// linkErr is what the kernel says of the interface.
+	// linkErr is the error that Link returns.
 	linkErr error
 
-	kept   map[string]time.Time // by VIP: until when its connections go on here; outlives the process
-	shared map[string][]Holder  // as told last
-	older  bool                 // of a version that knows nothing of that
+	kept   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
+	shared map[string][]Holder  // by VIP name: the last list passed to Config.Share
+	older  bool                 // simulates a release that cannot forward other hosts' connections
 
-	ungraded bool             // of release 0.3, which neither sends nor reads a grade
-	grade    grade.Assessment // outlives the process, as the daemon does
+	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
+	grade    grade.Assessment // survives a restart, because it comes from the separate daemon
 
 	routers simRouters
 
-	state []byte
-	heard []time.Duration // by host; 0 is never
+	state []byte // the last published message
+	// The remaining slices are indexed by the other host's index.
+	heard []time.Duration // 0 means never
 	alive []bool
-	quiet []bool
-	dead  []uint64 // by host: the boot whose end was proven
-	// believed is, by host, the boot that proved that it lives.
+	quiet []bool   // the other host's heartbeats are overdue
+	dead  []uint64 // the boot that is known to have crashed
+	// acceptedBoot is the boot whose heartbeats were last accepted.
 	believed []uint64
 
-	sessionTo, l2To []bool // by host: what is sent arrives
+	// heartbeatsTo is false if heartbeats to the other host are blocked. l2To is false if all traffic is blocked, including ARP.
+	sessionTo, l2To []bool
 }
 
 func (h *simHost) running() bool {
@@ -77,7 +80,7 @@ func (h *simHost) clock() time.Time {
 	return time.Unix(0, 0).Add(h.offset + time.Duration(float64(h.kernelNow())*h.rate))
 }
 
-// start begins a new run of the speaker.
+// start starts a new process, unless one is running or the host is off.
 func (h *simHost) start() {
 	if h.machine != nil || h.off {
 		return
@@ -105,7 +108,7 @@ func (h *simHost) start() {
 	h.step()
 }
 
-// give hands something to the process; while it is stopped, it waits in a queue.
+// deliver passes an event to the process with the given boot number, and runs a step. A paused process gets the event when it resumes.
 func (h *simHost) give(boot uint64, do func(m *machine)) {
 	switch {
 	case h.machine == nil || h.boot != boot || h.off:
@@ -119,6 +122,7 @@ func (h *simHost) give(boot uint64, do func(m *machine)) {
 	}
 }
 
+// step runs the state machine once, and schedules the next step with up to 2 ms of timer jitter.
 func (h *simHost) step() {
 	next := h.machine.step(h.clock())
 	if h.dying {
@@ -143,7 +147,7 @@ func (h *simHost) step() {
 	h.wake = serial
 }
 
-// checkProxy asks the proxy every now and then.
+// checkProxy reports the proxy's health to the state machine every 50 ms.
 func (h *simHost) checkProxy(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
@@ -152,7 +156,6 @@ func (h *simHost) checkProxy(boot uint64) {
 	h.w.after(50*time.Millisecond, func() { h.checkProxy(boot) })
 }
 
-// fit reports that the proxy serves.
 func (h *simHost) fit() bool { return h.proxy && !h.hangs }
 
 func (h *simHost) health() Health {
@@ -166,7 +169,7 @@ func (h *simHost) health() Health {
 	return health
 }
 
-// kill ends the process; its kernel keeps what it has. The members that it talks to find out quickly.
+// kill ends the process, but leaves its addresses in the kernel. Hosts that can reach this host detect the crash within 15 ms.
 func (h *simHost) kill() {
 	if h.machine == nil {
 		return
@@ -179,7 +182,7 @@ func (h *simHost) kill() {
 		}
 		h.w.after(h.w.between(5*time.Millisecond, 15*time.Millisecond), func() {
 			if !h.reaches(other) || !other.reaches(h) || h.boot != boot && h.machine != nil {
-				return // it cannot be proven any more
+				return // the crash cannot be detected if the network has failed or a new process has started
 			}
 			other.give(other.boot, func(m *machine) {
 				if other.dead[h.index] == boot || !other.alive[h.index] {
@@ -203,7 +206,8 @@ func (h *simHost) sleep() { h.asleep = h.machine != nil }
 
 func (h *simHost) vanish() { h.vanished = !h.off }
 
-// wakeUp ends sleep and vanish. What waited is handled before anything is judged: so does vip/heartbeat.
+// resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, the timeouts of all other hosts
+// restart, so that queued heartbeats are handled before any host is declared dead.
 func (h *simHost) wakeUp(since time.Duration) {
 	if !h.asleep && !h.vanished {
 		return
@@ -220,7 +224,7 @@ func (h *simHost) wakeUp(since time.Duration) {
 	}
 	waiting := h.waiting
 	h.waiting = nil
-	if h.w.chance(0.5) { // the timer may win against the queues
+	if h.w.chance(0.5) { // in a real process, the timer may fire before the queued events are read
 		h.step()
 	}
 	for _, do := range waiting {

@@ -6,11 +6,12 @@ import (
 	"headgate/vip/election"
 )
 
-// How long two hosts may own one VIP.
+// This file has the invariants that the failover simulation in world_test.go checks after every event. The main invariant is that two
+// hosts own the same virtual IP (VIP) only briefly. These are the limits for such a split brain.
 const (
-	// togetherBound is for two that hear each other: a lost heartbeat or two, then the higher term wins.
+	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats.
 	togetherBound = 400 * time.Millisecond
-	// shadowBound is for two that share the L2 and nothing else, after both probes of one were lost.
+	// maxSplitOnSameLink applies to owners on the same layer 2 network, even if they can only notice each other through ARP.
 	shadowBound = 10 * time.Second
 )
 
@@ -21,6 +22,7 @@ func (w *world) checkInvariants() {
 	}
 }
 
+// checkVIP checks each pair of hosts for a split brain, and records the longest time for which no host has served the VIP.
 func (w *world) lookAt(v VIP) {
 	reachable := false
 	for i, a := range w.hosts {
@@ -32,8 +34,8 @@ func (w *world) lookAt(v VIP) {
 			c := couple{v.Name, a.index, b.index}
 			l2 := a.reaches(b) && b.reaches(a)
 			session := l2 && a.sessionTo[b.index] && b.sessionTo[a.index]
-			w.bound(w.together, "together", c, both && session, togetherBound)
-			w.bound(w.shadowed, "shadowed", c, both && l2 && a.knows(b), shadowBound)
+			w.bound(w.together, "with heartbeats", c, both && session, togetherBound)
+			w.bound(w.shadowed, "on the same link", c, both && l2 && a.knows(b), shadowBound)
 		}
 	}
 	if reachable {
@@ -46,8 +48,8 @@ func (w *world) lookAt(v VIP) {
 	w.gaps[v.Name] = max(w.gaps[v.Name], w.now-w.gapFrom[v.Name])
 }
 
-// knows reports that one of the two has heard of the other. Hosts that never did take each other for strangers, to which
-// neither gives way: then a probe alone keeps a VIP with one owner.
+// eitherKnows reports whether one of the two hosts has received the other's state. Otherwise the limit does not apply, because a
+// healthy owner never gives way to an unknown machine. Only the ARP probe before a takeover then prevents a second owner.
 func (h *simHost) knows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
 		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].state != nil
@@ -61,6 +63,7 @@ type couple struct {
 	a, b int
 }
 
+// limitSplitBrain tracks in since when a pair's split brain began, and fails the test if it lasts longer than limit.
 func (w *world) bound(since map[couple]time.Duration, kind string, c couple, so bool, most time.Duration) {
 	begin, open := since[c]
 	switch {
@@ -71,12 +74,12 @@ func (w *world) bound(since map[couple]time.Duration, kind string, c couple, so 
 	case so:
 		w.longest[kind] = max(w.longest[kind], w.now-begin)
 		if w.now-begin > most {
-			w.fail("%s: %s and %s own it both (%s) for %s", c.vip, w.hosts[c.a].name, w.hosts[c.b].name, kind, w.now-begin)
+			w.fail("%s: %s and %s have both owned it (%s) for %s", c.vip, w.hosts[c.a].name, w.hosts[c.b].name, kind, w.now-begin)
 		}
 	}
 }
 
-// owners are the hosts that are Active and whose process runs.
+// owners returns the hosts whose running process considers itself the owner, and whose kernel has the address.
 func (w *world) owners(v VIP) []election.Host {
 	var list []election.Host
 	for _, h := range w.hosts {
@@ -87,7 +90,7 @@ func (w *world) owners(v VIP) []election.Host {
 	return list
 }
 
-// holders are the hosts whose kernel has the address.
+// holders returns the hosts whose kernel has the address, even if their process has ended.
 func (w *world) holders(v VIP) []election.Host {
 	var list []election.Host
 	for _, h := range w.hosts {
@@ -110,6 +113,7 @@ func (h *simHost) serves(v VIP) bool {
 	return h.holds(v.Addresses[0].IP) && (v.Independent || h.fit()) && h.linkUp && !h.off && !h.vanished
 }
 
+// observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
 func (h *simHost) observe(t Transition) {
 	h.w.note("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
 	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
@@ -122,8 +126,8 @@ func (h *simHost) observe(t Transition) {
 	h.w.lastChange = h.w.now
 }
 
-// helps reports that it is of use when this host lets a VIP go for its proxy: another host said that it is ready, or the
-// own proxy serves nobody for sure and there is a host that might be ready unheard.
+// givingUpHelps reports whether a host with a failed proxy has a reason to give up the VIP. Either another host has reported that it
+// can serve, or this host's proxy is certainly dead and a host whose heartbeats are missing might be able to serve.
 func (h *simHost) helps(vip string) bool {
 	u, _ := h.machine.findVIP(vip)
 	for _, p := range h.machine.members {

@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// This file gives the simulated hosts of world_test.go a fake kernel, whose addresses expire, and a fake ARP layer (the interface Wire).
+
+// probeEvery is the time between the two packets of an ARP probe.
 const probeEvery = 20 * time.Millisecond
 
 type simAddress struct {
@@ -21,9 +24,10 @@ func (h *simHost) holds(ip netip.Addr) bool {
 	return found && a.until > h.kernelNow() && !h.off
 }
 
-// kernelNow stands still while the host does not exist.
+// kernelNow is the simulated time, minus the time for which the host was frozen.
 func (h *simHost) kernelNow() time.Duration { return h.w.now - h.frozen }
 
+// reaches reports whether Ethernet frames from this host arrive at the other host.
 func (h *simHost) reaches(other *simHost) bool {
 	return h.linkUp && other.linkUp && h.l2To[other.index] && !h.off && !other.off && !h.vanished && !other.vanished
 }
@@ -39,7 +43,7 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 		}
 	}
 	for _, a := range desired {
-		// The kernel counts in its own ticks, and is late rather than early.
+		// A real kernel removes an expired address up to 300 ms late.
 		h.kernel[a.IP] = simAddress{a, h.kernelNow() + lifetime + h.w.between(0, 300*time.Millisecond)}
 	}
 	return nil
@@ -63,7 +67,7 @@ func (h *simHost) Link(string) (Link, error) {
 	return Link{Up: h.linkUp, HardwareAddr: h.hardware}, h.linkErr
 }
 
-// Announce implements Wire.
+// Announce implements Wire. It simulates a gratuitous ARP, which updates the clients' ARP cache and reaches the other hosts.
 func (h *simHost) Announce(a Address) error {
 	if h.linkUp && !h.off {
 		h.w.cache[a.IP] = h
@@ -87,12 +91,12 @@ func (h *simHost) hear(c Conflict) {
 // Watch implements Wire.
 func (h *simHost) Watch(addresses []Address) { h.watch = addresses }
 
-// Probe implements Wire; the machine asks through ask.
+// Probe implements Wire. It is never called, because the simulation replaces the blocking probe with simulateProbe.
 func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, error) {
-	panic("the simulation asks by itself")
+	panic("the simulation must not use the blocking probe")
 }
 
-// ask sends two packets, 20 ms apart, and gives the result after as long again, or with the first answer.
+// simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms.
 func (h *simHost) ask(p probe) {
 	boot := h.boot
 	done := false
@@ -109,6 +113,7 @@ func (h *simHost) ask(p probe) {
 					h.w.after(time.Millisecond, func() { finish([]answer{{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}}) })
 				}
 				for _, other := range h.w.hosts {
+					// Loss is drawn twice: for the query and for the response.
 					if other != h && h.reaches(other) && other.reaches(h) && other.holds(a.IP) && !h.w.chance(h.w.loss) && !h.w.chance(h.w.loss) {
 						h.w.after(h.w.between(20*time.Microsecond, time.Millisecond), func() { finish([]answer{{a, other.hardware}}) })
 					}

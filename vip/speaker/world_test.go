@@ -13,33 +13,33 @@ import (
 	"headgate/vip/election"
 )
 
-// The world is a simulation of hosts, their kernels and their network on one clock. The speakers in it are the real
-// machine; a seed makes every run of it the same again.
+// simulation is a discrete-event simulation of hosts that share virtual IPs (VIPs). Each host runs the real state machine, with a fake
+// kernel, network and clock. All randomness comes from one seed, so that a run can be repeated.
 
 type world struct {
 	t      *testing.T
 	rand   *rand.Rand
 	now    time.Duration
 	queue  events
-	serial uint64
+	serial uint64 // the ID of the last scheduled event
 	hosts  []*simHost
 	vips   []VIP
 	timing Timing
-	// keepFlows is how long connections go on at a host that gave a VIP away.
+	// keepFlows is how long a host drains the connections of a VIP that it has handed over.
 	keepFlows time.Duration
 
-	loss, duplicates float64
-	slowest          time.Duration           // of a message
-	foreign          map[netip.Addr]bool     // addresses that a machine that is not one of our hosts has
-	cache            map[netip.Addr]*simHost // of a client: who announced the address last
+	loss, duplicates float64                 // the probabilities that a packet is lost or duplicated
+	slowest          time.Duration           // the longest delay of a heartbeat
+	foreign          map[netip.Addr]bool     // the addresses that a machine outside the group uses
+	cache            map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
 	trace            []string
-	transitions      int
+	transitions      int // counts the state changes of all VIPs on all hosts
 	lastChange       time.Duration
 
-	together map[couple]time.Duration // owners that hear each other → since when
-	shadowed map[couple]time.Duration // owners that share only the L2 → since when
-	longest  map[string]time.Duration // of the two
-	gaps     map[string]time.Duration // VIP → longest time without a reachable owner
+	together map[couple]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
+	shadowed map[couple]time.Duration // the same for two hosts that can reach each other by ARP
+	longest  map[string]time.Duration // the longest split brain of each of these two kinds
+	gaps     map[string]time.Duration // by VIP name: the longest time in which no host served it
 	gapFrom  map[string]time.Duration
 }
 
@@ -49,6 +49,7 @@ type event struct {
 	do     func()
 }
 
+// eventQueue is a heap of events, ordered by time and then by the order in which they were scheduled.
 type events []event
 
 func (e events) Len() int { return len(e) }
@@ -63,6 +64,7 @@ func (e *events) Pop() any {
 	return last
 }
 
+// newSimulation creates healthy, fully connected hosts, but does not start them. Their clocks differ, and drift by up to 2%.
 func newWorld(t *testing.T, seed uint64, hosts int, vips ...VIP) *world {
 	w := &world{
 		t: t, rand: rand.New(rand.NewPCG(seed, 42)), vips: vips, slowest: 2 * time.Millisecond,
@@ -86,20 +88,21 @@ func newWorld(t *testing.T, seed uint64, hosts int, vips ...VIP) *world {
 	return w
 }
 
+// after schedules do, and returns the ID of the event.
 func (w *world) after(d time.Duration, do func()) uint64 {
 	w.serial++
 	heap.Push(&w.queue, event{w.now + d, w.serial, do})
 	return w.serial
 }
 
-// between draws a time.
+// randomDuration returns a duration from low to high, inclusive.
 func (w *world) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)+1))
 }
 
 func (w *world) chance(p float64) bool { return p > 0 && w.rand.Float64() < p }
 
-// run lets the world go on for d.
+// run advances the simulation by d, and checks the invariants after each event.
 func (w *world) run(d time.Duration) {
 	end := w.now + d
 	for len(w.queue) > 0 && w.queue[0].at <= end {
@@ -112,7 +115,7 @@ func (w *world) run(d time.Duration) {
 	w.checkInvariants()
 }
 
-// until lets the world go on until so, and says how long that took. It fails after most.
+// runUntil advances the simulation until the condition is true, and returns how long that took. It fails the test after the timeout.
 func (w *world) until(what string, most time.Duration, so func() bool) time.Duration {
 	w.t.Helper()
 	begin := w.now
@@ -129,6 +132,7 @@ func (w *world) note(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%9.3fs  ", w.now.Seconds())+fmt.Sprintf(format, args...))
 }
 
+// fail ends the test, and prints the last 80 lines of the trace.
 func (w *world) fail(format string, args ...any) {
 	w.t.Helper()
 	w.t.Fatalf("at %.3fs: %s\n%s", w.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(w.trace[max(0, len(w.trace)-80):], "\n"))
