@@ -22,7 +22,7 @@ type fragileReader struct{ claim.Reader }
 
 func (s fragileSource) NewReader() claim.Reader { return fragileReader{s.Source.NewReader()} }
 
-// Read consumes the changes before it panics, so this reader never reports them again. Only a renewed builder can find them.
+// Read consumes the changes before it panics, so this reader never reports them again. Only a new builder can find them.
 func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	if len(s.Ingresses) == 2 {
 		r.Reader.Read(s, func(claim.Key, *claim.Claim) {})
@@ -31,6 +31,8 @@ func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.
 	return r.Reader.Read(s, change)
 }
 
+// A panic leaves the incremental builder's caches half updated. The next build must start from scratch, so that it includes the second
+// Ingress. Later builds must be incremental again.
 func TestBuilderIsRenewedAfterAPanic(t *testing.T) {
 	world := composetest.NewWorld()
 	world.Options.Sources[0] = fragileSource{world.Options.Sources[0]}

@@ -10,9 +10,10 @@ import (
 	"headgate/config"
 )
 
+// If the VIP process needs a restart for a BGP change, the reload's report must not list any bgp.* key as applied.
 func TestRefusedBGPKeysAreNotCalledInForce(t *testing.T) {
 	r := admin.Reconfiguration{Reload: []string{"bgp.advertisements", "bgp.peers", "log.level"}}
-	for range 2 { // once for the configuration, and once for the answer of the VIP process
+	for range 2 { // A reload may call it twice, which must not duplicate the keys.
 		bgpAwaitsRestart(&r)
 	}
 	if !slices.Equal(r.Reload, []string{"log.level"}) || !slices.Equal(r.RestartVIP, []string{"bgp.advertisements", "bgp.peers"}) {
@@ -31,7 +32,7 @@ func TestAReloadNamesAChangedPassword(t *testing.T) {
 	c.BGP.Peers = []config.BGPPeer{{}, {PasswordFile: file}}
 	write("sesame\n")
 	before := readPasswords(c)
-	write("sesame")
+	write("sesame") // A trailing newline is not part of the password.
 	if keys := before.changed(c); len(keys) > 0 {
 		t.Errorf("the same password counts as a change: %q", keys)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+// The GC percentage lets the heap grow by 32 MiB, but stays between 20 and 800.
 func TestGrowth(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {

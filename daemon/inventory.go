@@ -13,6 +13,8 @@ import (
 	"headgate/ops/routes"
 )
 
+// inventoryOperations returns the API operations that list what the gateway serves: routes, Gateways, pods and certificates.
+// They also list the recent changes. A "push" is a change that was sent to nginx without a reload.
 func (srv *apiServer) inventoryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", srv.listRoutes),
@@ -35,6 +37,7 @@ type routesQuery struct {
 	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
+// routeTable returns the current routes. built is false if they were only restored from disk, and so lack their settings.
 func (rp *reporter) routeTable() (t routes.Table, built bool) {
 	r, built := rp.syncer.listed()
 	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, built
@@ -42,7 +45,8 @@ func (rp *reporter) routeTable() (t routes.Table, built bool) {
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
-	first, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1) // one more shows that there is a next page
+	// Request one extra route to find out whether there is a next page.
+	first, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1)
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}
@@ -89,7 +93,7 @@ type podsQuery struct {
 	Upstream string `query:"upstream" doc:"namespace/service/port, or a beginning that only one upstream has."`
 }
 
-// Pods is an upstream and a page of its pods.
+// Pods is the response of listPods: a Service port, and one page of its pods.
 type Pods struct {
 	Service backends.Service       `json:"service"`
 	Pods    api.Page[backends.Pod] `json:"pods"`

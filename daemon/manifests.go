@@ -16,7 +16,7 @@ import (
 	"headgate/sync/status/kubestatus"
 )
 
-// appliedManifests is the component that adds the manifests of `headgate apply` to every snapshot.
+// appliedManifests returns the component that adds the objects stored by `headgate apply` to those from the cluster.
 func appliedManifests(h *component.Host) component.Component {
 	return component.Component{
 		Name:      "applied-manifests",
@@ -25,7 +25,7 @@ func appliedManifests(h *component.Host) component.Component {
 	}
 }
 
-// tryOut builds objects beside the loop, and compares the result with what is served.
+// dryRun builds the configuration for a set of objects without applying it, and compares the result with the served configuration.
 func (sy *syncer) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
 	moment, err := sy.applied(ctx)
 	if err != nil {
@@ -34,7 +34,7 @@ func (sy *syncer) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	return moment.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
 }
 
-// newStandalone is the source of a host that serves applied manifests only.
+// newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
 func newStandalone() source {
 	health := admin.Source{Kind: "standalone", Detail: "(headgate apply)", Healthy: true, Since: time.Now()}
 	return source{
@@ -47,6 +47,7 @@ func newStandalone() source {
 	}
 }
 
+// noObjects is a reconcile.Source whose snapshot is empty and never changes.
 type noObjects struct{ empty snapshot.Snapshot }
 
 func (*noObjects) Changed() <-chan struct{}               { return nil }

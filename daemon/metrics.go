@@ -37,7 +37,7 @@ func localMetrics(h *component.Host) component.Component {
 	return c
 }
 
-// vipMetrics is nil if the VIP process does not answer, which headgate_unit_up shows.
+// vipMetrics fetches the metrics of the VIP process. It returns nil if that process does not respond; headgate_unit_up shows that.
 func (dp *dataPlane) vipMetrics(ctx context.Context) admin.Collector {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
@@ -48,14 +48,14 @@ func (dp *dataPlane) vipMetrics(ctx context.Context) admin.Collector {
 	return vipmetrics.Collector(func() vipclient.Status { return s })
 }
 
-// asIngressNginx writes nothing unless metrics.ingressNginx is on. The labels keep the values that they had with ingress-nginx, where
-// the configuration reveals them.
+// writeIngressNginxMetrics repeats the metrics under the names of ingress-nginx, if metrics.ingressNginx is on.
+// As far as the configuration allows, it derives the same controller labels that ingress-nginx would have used.
 func (rp *reporter) asIngressNginx(w *proxymetrics.Writer, proxy proxymetrics.Report) {
 	c := rp.env.inForce.Load().config
 	if !c.Metrics.IngressNginx {
 		return
 	}
-	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap) // empty without one
+	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap) // The key is empty if no ConfigMap is configured.
 	controller := nginxmetrics.Controller{
 		Namespace: cmp.Or(configMap.Namespace, "headgate"), Class: "k8s.io/ingress-nginx", Pod: rp.env.hostName(),
 	}

@@ -23,6 +23,7 @@ type overviewQuery struct {
 	Host   string `query:"host" doc:"Limits groupTraffic to this host of the group."`
 }
 
+// overviewOperations returns the API operations behind `headgate top` and the dashboard's overview.
 func (srv *apiServer) overviewOperations() []api.Operation {
 	const summary = "Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top."
 	return []api.Operation{
@@ -52,13 +53,14 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	}), nil
 }
 
+// groupStatus asks the VIP process for the state of the group of gateway hosts and their virtual IPs (VIPs).
 func (dp *dataPlane) group(ctx context.Context) overview.Group {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	c := dp.env.inForce.Load().config
 	status, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	switch {
-	case !c.SharesAddresses():
+	case !c.SharesAddresses(): // Without VIPs, it does not matter whether the process responds.
 		err = nil
 	case status.StartedWithoutVIPs(c):
 		err = errors.New("the VIP process was started before VIPs were configured")

@@ -12,7 +12,7 @@ import (
 	"headgate/ops/acceptedconfig"
 )
 
-// leases returns the addresses that the last build has assigned. That build may have run before a restart.
+// leases returns the IP addresses that are allocated to Services and Gateways. Before the first build, it reads them from disk.
 func (sy *syncer) leases() []ipam.Lease {
 	if r := sy.loop.Status().Result; r != nil {
 		return r.Leases
@@ -20,7 +20,8 @@ func (sy *syncer) leases() []ipam.Lease {
 	return acceptedconfig.StoredLeases(sy.env.paths)
 }
 
-// restartsForPools adds what a reload cannot do for pools: start watching Namespaces.
+// addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool now selects namespaces by label.
+// The daemon only starts watching Namespaces at startup.
 func (rl *reloader) restartsForPools(next config.Config, r *admin.Reconfiguration) {
 	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) &&
 		!slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels) {
@@ -28,8 +29,9 @@ func (rl *reloader) restartsForPools(next config.Config, r *admin.Reconfiguratio
 	}
 }
 
-// sharePools has a VIP process that keeps only routes start over for the first pool. It returns the keys that still wait for a
-// restart of that process.
+// enablePoolsInVIPProcess handles the first address pool. A VIP process that was started without any addresses only manages IP routes,
+// so it is told to reinitialize itself. pendingKeys lists the settings that need a restart of that process.
+// The result lists those that still need a restart afterwards.
 func sharePools(ctx context.Context, c config.Config, waiting []string) []string {
 	if !c.LoadBalancer.Enabled() {
 		return waiting

@@ -17,13 +17,13 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// privateTimeout bounds the life of a private gateway.
+// privateTimeout limits the lifetime of a private gateway. That is a temporary daemon and nginx, which a command such as `headgate
+// explain` runs in a temporary folder. By default, its nginx listens only on Unix sockets.
 const privateTimeout = time.Minute
 
-// ExplainManifests runs a whole gateway for one question: the daemon's components in a temporary folder, with a proxy that listens on unix
-// sockets only.
+// ExplainManifests runs a private gateway with the manifests of c, and explains how it would handle one request.
 func ExplainManifests(ctx context.Context, c config.Config, version string, q explain.Question) (e explain.Explanation, err error) {
-	// The daemon would wait for a folder that is not there.
+	// Fail early on a missing folder, because the daemon would wait for it to appear.
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
 		return e, err
 	}
@@ -34,7 +34,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	return e, err
 }
 
-// WithProxy runs such a gateway without any objects, so that use can ask its proxy.
+// WithProxy runs a private gateway without any objects, and lets use validate settings with its nginx.
 func WithProxy(ctx context.Context, c config.Config, version string, use func(admission.Proxy)) error {
 	c.Manifests = nil
 	c.Compat = config.Compat{}
@@ -45,15 +45,15 @@ func WithProxy(ctx context.Context, c config.Config, version string, use func(ad
 	})
 }
 
-// WithListeners runs such a gateway with its listeners, so that use can send requests. use gets the problems of the objects, and the
-// proxy's error log.
+// WithListeners runs a private gateway that opens the configured TCP listeners, so that use can send real requests.
+// use receives the problems of the objects, and the path of nginx's error log.
 func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
 	listen := func(env *environment) {
 		env.listens = true
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
-		if pending := d.components.all.CatchUp(ctx); len(pending) > 0 { // the proxy runs now, so it can load plugins
+		if pending := d.components.all.CatchUp(ctx); len(pending) > 0 { // Plugins can only be loaded now that nginx is running.
 			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
 		s, _, err := d.syncer.loop.CatchUp(ctx)
@@ -64,16 +64,17 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 	})
 }
 
-// runPrivately calls use once the manifests are served. adapt may be nil.
+// runPrivately starts a private gateway, calls use once the manifests are served, and then stops the gateway.
+// adapt can modify the environment before the start, and may be nil.
 func runPrivately(
 	ctx context.Context, c config.Config, version string, adapt func(*environment), use func(context.Context, *daemon) error,
 ) (err error) {
-	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
+	dir, err := os.MkdirTemp("", "headgate-") // Keep the name short, because Unix socket paths have a length limit.
 	if err != nil {
 		return fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
+	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx workers run as another user
 		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
 	c.Kubeconfig = ""
@@ -91,6 +92,7 @@ func runPrivately(
 
 	ctx, cancel := context.WithTimeout(ctx, privateTimeout)
 	defer cancel()
+	// If the command runs as root and headgate's system account exists, run nginx under that account.
 	a, other := account.Find("", account.Daemon)
 	other = other && os.Geteuid() == 0
 	if other {
@@ -115,7 +117,7 @@ func runPrivately(
 	if err != nil {
 		return err
 	}
-	ended := make(chan error, 1) // so that it ends also when nobody waits
+	ended := make(chan error, 1) // buffered, so that the goroutine never blocks
 	running, stop := context.WithCancel(ctx)
 	go func() { ended <- d.run(running) }()
 	defer func() {
@@ -128,7 +130,7 @@ func runPrivately(
 	return use(ctx, d)
 }
 
-// awaitReady returns once everything that was read is served.
+// awaitReady waits until nginx serves all manifests.
 func (sy *syncer) awaitReady(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()

@@ -11,17 +11,22 @@ import (
 	"headgate/sync/status/programmed"
 )
 
+// newProgrammed returns the helper that decides whether a Gateway's address is really served (its "Programmed" condition).
+// The helper forwards its request, through the VIP process, to the host that currently has the virtual IP (VIP).
 func newProgrammed(c config.Config) *programmed.Host {
 	return &programmed.Host{AskHolder: func(ctx context.Context, vip netip.Addr, question []byte) (string, []byte, error) {
 		host, answer, err := vipclient.AskHolder(ctx, vipclient.PathsOf(c), vip, question)
-		if host == "" && hostnet.IsLocal(vip) { // by other means, such as a local route for the whole pool
+		// No host owns the VIP, but it is local anyway, for example through a local route for the whole pool.
+		if host == "" && hostnet.IsLocal(vip) {
 			return "", nil, nil
 		}
 		return host, answer, err
 	}}
 }
 
-// hostAddresses are the VIPs, else the addresses that the listeners name, else the one with which this host reaches the cluster.
+// hostAddresses returns the addresses at which clients reach this gateway, for the status of objects. It prefers the VIPs, then the
+// explicit listener addresses, and finally the source address for connections to the API server.
+// It skips addresses that are reserved for one ingress class or another exclusive use.
 func (sy *syncer) hostAddresses(f *inForce) (addresses []netip.Addr) {
 	reserved := func(a netip.Addr) bool { return f.options.Settings.Classes.At(a) != "" || f.options.IsExclusive(a) }
 	if vips := slices.DeleteFunc(slices.Clone(f.options.VIPs), reserved); len(vips) > 0 {

@@ -15,7 +15,8 @@ import (
 	"headgate/sync/stream/forwarding"
 )
 
-// quarantineAccess returns the parts of the daemon that the quarantine of endpoints needs. manager is nil in a private gateway.
+// quarantineAccess returns the callbacks for the quarantine component, which stops traffic to endpoints that may be outdated, because
+// their cluster can no longer be watched. manager is nil in the temporary gateway of a command.
 func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clusters.Manager) quarantine.Daemon {
 	return quarantine.Daemon{
 		Clusters: func() (all map[string]quarantine.Cluster, home string) {
@@ -25,6 +26,7 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 					all[name] = quarantine.Cluster{Watch: watch, LossGuard: guard}
 				})
 				home = manager.Home()
+				// The primary ("home") cluster is listed under the name "" instead.
 				delete(all, home)
 			}
 			if inputs.source.watch != nil {
@@ -39,7 +41,8 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 	}
 }
 
-// storedCorrections returns reconcile.Config.Corrections. That function also corrects the stored TCP and UDP services.
+// storedCorrections returns the reconcile loop's hook for the time when it serves the state from disk. The hook returns the stored
+// upstreams without quarantined endpoints. It also removes those endpoints from the stored TCP and UDP services.
 func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Context) map[string]*luastate.Object {
 	// The file is read only once, because the VIP process overwrites it with each correction.
 	services := sync.OnceValues(func() (*forward.Desired, error) {

@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// planWays plans for the backends that a build serves, and builds once more if that changes what is reachable. It adds the
-// problems of the Services that are blocked.
+// planReachability decides how this host reaches each backend of a build: through an IP route to the pod, or through a NodePort.
+// If that changes which endpoints are usable, it builds again. It also adds a problem for each Service whose pods are blocked.
 func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	if b.ways == nil {
 		return r
@@ -23,12 +23,12 @@ func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time
 	}
 	snat := b.reach.SNAT
 	snat.BGP = snat.BGP || r.Model.Peering.ReplacesARP()
-	vips := b.reach.VIPs // the prober calls paths from another goroutine
+	vips := b.reach.VIPs // Copy the field, because the prober calls paths from another goroutine.
 	paths := func() []reach.ServicePath { return r.ServicePaths(vips) }
 	return r.WithServiceVerdicts(b.ways.ProbeServices(paths, snat), s)
 }
 
-// reachReport answers `headgate reach`.
+// reachReport returns the output of `headgate reach`, which shows how each node and Service is reached.
 func (sy *syncer) reachReport() (reach.Report, error) {
 	result := sy.loop.Status().Result
 	if result == nil {

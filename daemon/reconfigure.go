@@ -45,7 +45,7 @@ type reloader struct {
 	passwords atomic.Pointer[passwordDigests]
 }
 
-// Compare says what a reload would do, and changes nothing.
+// Preview reports what a reload would change, without applying anything.
 func (rl *reloader) Compare(ctx context.Context) (admin.Reconfiguration, error) {
 	next, err := rl.loadNext()
 	if err != nil {
@@ -54,11 +54,13 @@ func (rl *reloader) Compare(ctx context.Context) (admin.Reconfiguration, error) 
 	return rl.reconfiguration(next, rl.translator.nextIncluded(ctx, next)), nil
 }
 
-// reconfiguration sorts the keys that differ from those in force.
+// classifyChanges lists the changed settings, grouped by what applies them: a reload, a restart of the daemon, or a restart of the VIP
+// process.
 func (rl *reloader) reconfiguration(next config.Config, i included) admin.Reconfiguration {
 	r := admin.Reconfiguration{File: rl.file, Refused: i.Refused}
 	now := rl.env.inForce.Load()
 	for _, k := range now.compat.file.Changes(next) {
+		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
 		if k.Name == "kubeconfig" && home.Decides(now.compat.file, next) {
 			k.Change = config.ByReload
 		}
@@ -75,14 +77,15 @@ func (rl *reloader) reconfiguration(next config.Config, i included) admin.Reconf
 		r.Reload = append(r.Reload, includeDirKey)
 	}
 	r.Reload = append(r.Reload, rl.passwords.Load().changed(next)...)
-	if now.compat.file.KeepsModes(next) != nil {
+	if now.compat.file.KeepsModes(next) != nil { // A VIP would change between ARP and BGP modes.
 		bgpAwaitsRestart(&r)
 	}
 	rl.restartsForPools(next, &r)
 	return r
 }
 
-// Reload reads the configuration again. After an error nothing has changed: the loop goes first, because only it can refuse.
+// Reload reads headgate.yaml again and applies it. If it returns an error, nothing has changed: the reconcile loop is the only part
+// that can reject a configuration, so it is updated first.
 func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.reloading.Lock()
 	defer rl.reloading.Unlock()
@@ -122,8 +125,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	return r, nil
 }
 
-// recompose translates the configuration again, with what is known of the host now, and gives it to the loop. rl.reloading is held.
-// The error is that of Reconfigure.
+// reconfigureLoop applies change to the current settings, and passes the result to the reconcile loop. It returns the old and the new
+// configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
 func (rl *reloader) recompose(
 	ctx context.Context, i included, change func(file config.Config) config.Config,
 ) (before, f *inForce, err error) {
@@ -137,12 +140,14 @@ func (rl *reloader) recompose(
 		rl.syncer.configure(c, f, old.renew(f.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		rl.env.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
+		// The swap fails if the loop has already stored a newer version that includes the ingress-nginx ConfigMap.
+		rl.env.inForce.CompareAndSwap(before, f)
 	}
 	return before, f, err
 }
 
-// followCountries opens the routes that have waited for the GeoIP database. The proxy notices later versions by itself.
+// watchGeoIPDatabase rebuilds the routes when the GeoIP database becomes available. Until then, policies that match countries fail closed.
+// nginx detects later updates of the database itself.
 func (rl *reloader) followCountries(ctx context.Context) error {
 	rl.translator.geoip.Run(ctx, func() {
 		rl.reloading.Lock()
@@ -155,11 +160,11 @@ func (rl *reloader) followCountries(ctx context.Context) error {
 	return nil
 }
 
-// takeEffect applies f to all components but the loop, which already has it.
+// applyToOtherParts passes a new configuration to all parts except the reconcile loop, which already has it.
 func (rl *reloader) takeEffect(f *inForce) {
 	configureTokens(rl.tokens, f.config.Dashboard.Tokens)
 	rl.inputs.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
-	if err := rl.inputs.source.publish(f.config.Publish); err != nil { // config has parsed the addresses
+	if err := rl.inputs.source.publish(f.config.Publish); err != nil { // unlikely, because the addresses were validated
 		rl.env.log.Error("publish.addresses are not changed", "err", err)
 	}
 	if rl.inputs.source.setControllers != nil {
@@ -173,7 +178,7 @@ func (rl *reloader) takeEffect(f *inForce) {
 	rl.level.Set(loglevel.Of(f.config.Log.Level))
 }
 
-// loadNext reads the configuration for a reload.
+// loadNext reads and validates the configuration for a reload.
 func (rl *reloader) loadNext() (config.Config, error) {
 	next, err := rl.load()
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"headgate/sync/stream/relayproc"
 )
 
-// newRelay makes the keeper of the stream process.
+// newRelay returns the supervisor of the stream process (headgate-stream), the user-space proxy for TCP and TLS passthrough.
+// In managed mode, the daemon starts that process itself. Otherwise systemd does.
 func (dp *dataPlane) newRelay() *relayproc.Keeper {
 	c := relayproc.Config{
 		Dir: dp.env.paths.ProxyDir, File: dp.env.paths.Streams, AccessLog: dp.streamLog, Log: dp.env.log.With("component", "relayproc"),
@@ -33,7 +34,8 @@ func (dp *dataPlane) newRelay() *relayproc.Keeper {
 	return relayproc.New(c)
 }
 
-// streamLog lies beside the proxy's access log, if that is a file. It creates the file if somebody has deleted it.
+// streamLogPath returns the path of the stream process's access log, in the same folder as nginx's access log.
+// It returns "" if nginx does not log to a file. In the package's log folder, it recreates the file if it is missing.
 func (dp *dataPlane) streamLog() string {
 	path := dp.env.inForce.Load().config.AccessLog.Path
 	if path == "" || strings.HasPrefix(path, "/dev/") {
@@ -41,14 +43,14 @@ func (dp *dataPlane) streamLog() string {
 	}
 	log := filepath.Join(filepath.Dir(path), "stream.log")
 	if _, err := os.Lstat(log); err != nil && filepath.Dir(log) == assemble.LogDir && dp.env.config.Proxy.Mode == config.External {
-		// The stream process may not create files in this folder. If this fails, that process reports the missing file.
+		// The stream process has no permission to create files in this folder. If this write fails, that process reports the missing file.
 		_ = statefile.WriteExact(log, nil, 0o660)
 	}
 	return log
 }
 
 func (dp *dataPlane) runRelay(ctx context.Context) error {
-	if dp.env.private {
+	if dp.env.private { // The temporary gateway of a command has no stream process.
 		return idle(ctx)
 	}
 	return dp.relay.Run(ctx)

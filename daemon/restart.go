@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// pendingRestart is the entry of Status.PendingRestart for the keys that wait for a restart of a unit. It is empty without keys.
+// pendingRestart returns the status message for changed settings that only take effect after a systemd unit is restarted.
+// It returns nil if there are no such settings.
 func pendingRestart(unit string, keys []string) []string {
 	if len(keys) == 0 {
 		return nil

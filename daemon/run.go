@@ -1,6 +1,6 @@
-// Package daemon builds the parts of `headgate run` from a configuration, connects them, starts and stops them in order,
-// and serves their answers on the admin socket. It makes no decisions about traffic, parses no flags and prints nothing.
-// cmd/headgate runs it.
+// Package daemon implements `headgate run`, the control plane of a gateway host. It creates the daemon's parts from a configuration,
+// connects them, starts and stops them in order, and exposes their state on the admin socket.
+// It makes no routing decisions itself. cmd/headgate parses the flags and calls Run.
 package daemon
 
 import (
@@ -18,19 +18,19 @@ import (
 	"headgate/sync/assemble"
 )
 
-// Options are what the daemon needs from the program that runs it.
+// Options holds what the calling program provides to the daemon.
 type Options struct {
 	Version string
 	Log     *slog.Logger
-	// Level is that of Log. A reload and the admin socket set it.
+	// Level controls the level of Log. A reload or a request on the admin socket can change it.
 	Level *slog.LevelVar
 	// Load reads the configuration again, for a reload.
 	Load func() (config.Config, error)
 	// File is the configuration file that Load reads; "" if there is none.
 	File string
-	// Refused is the mistake in File if the daemon is given the last accepted configuration instead; otherwise nil.
+	// ConfigErr is set if File is invalid, and the caller passes the last accepted configuration to Run instead.
 	Refused error
-	// Accepted loads the last accepted configuration, for a mistake that shows only while the daemon starts. It may be nil.
+	// LoadAccepted loads the last accepted configuration, as a fallback for mistakes that only show during startup. It may be nil.
 	Accepted func() (config.Config, error)
 }
 
@@ -59,8 +59,8 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 	return nil
 }
 
-// openOrFallBack builds the daemon for c. If that fails, or nginx refuses the settings of c, and the last accepted configuration
-// works, it builds the daemon for that one, and returns the failure as refused.
+// openOrFallBack creates the daemon with the configuration c. If that fails, or if nginx rejects c, it falls back to the last accepted
+// configuration, provided that works. configErr then says why c was not used.
 func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon, refused, err error) {
 	d, err = openWith(ctx, c, o)
 	if o.Refused != nil || o.Accepted == nil {
@@ -92,15 +92,15 @@ func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) 
 	return open(ctx, env, o)
 }
 
-// run starts everything and stops it in this order, each stage once the one before has ended:
+// run starts all parts, and blocks until they have stopped. They stop in five stages, each after the previous stage has finished:
 //
-//  1. the loop, so that nobody touches the proxy any more, and the word to systemd that we are stopping;
-//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that;
-//  3. what the loop works with: the source and its guard, the resolver, the health checks, the state log (a last fsync), the last good versions;
-//  4. the proxy, which goes on serving until here and, unless told otherwise, beyond;
-//  5. the admin socket and the dashboard, so that a stop that hangs can be looked into.
+//  1. The reconcile loop, so that nginx gets no more changes. systemd is told that the daemon is stopping.
+//  2. The status writer. It may remove the addresses from the Ingresses, so it still needs the cluster connection.
+//  3. The loop's inputs and storage: the source, the loss guard, DNS, health checks, the state log and the last good versions.
+//  4. The supervision of nginx. nginx itself keeps serving, unless it is configured to stop with the daemon.
+//  5. The admin socket and the dashboard, so that an administrator can inspect a shutdown that hangs.
 //
-// An error in one of these parts stops all of them, in the same order. Components choose their own stage, and never stop the daemon.
+// An error in one of these parts stops all of them in the same order. Optional components choose their stage, and never stop the daemon.
 func (d *daemon) run(ctx context.Context) error {
 	d.components.all.Start(ctx)
 	g, first := errgroup.WithContext(ctx)
@@ -109,6 +109,7 @@ func (d *daemon) run(ctx context.Context) error {
 	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
+	// Each call runs its functions with one stage's context, and cancels the next stage once they have all returned.
 	shutdown.Go(first, g, endSecond, d.syncer.loop.Run, d.reloader.followCountries, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.settleMemory, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleAfterGivingWay, d.components.all.Runner(component.StopFirst))

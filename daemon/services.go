@@ -17,7 +17,7 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// statsTimeout bounds what a process that hangs costs an answer or a scrape.
+// statsTimeout keeps a hanging VIP process or stream process from blocking an API response or a metrics scrape.
 const statsTimeout = 3 * time.Second
 
 func (srv *apiServer) serviceOperations() []api.Operation {
@@ -26,7 +26,7 @@ func (srv *apiServer) serviceOperations() []api.Operation {
 	}
 }
 
-// servicesPage is the answer of the command, with its services cut to a page.
+// servicesPage is one page of the output of `headgate services`.
 type servicesPage struct {
 	services.List
 	Total int `json:"total"`
@@ -42,7 +42,7 @@ func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servi
 	return servicesPage{list, page.Total, page.Next}, err
 }
 
-// services answers `headgate services`.
+// services returns the TCP and UDP services with their traffic, and the address pools.
 func (rp *reporter) services(ctx context.Context) (services.List, error) {
 	now := rp.syncer.loop.Status()
 	result := now.Result
@@ -68,7 +68,9 @@ func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
 	return list.Collector()
 }
 
-// observeStreams asks the VIP process and the stream process once. A daemon that only explains has neither.
+// observeStreams fetches the counters of all forwarded ports ("streams"), and returns a function that looks them up.
+// A port is forwarded either by the kernel, whose counters come from the VIP process, or by the user-space stream process.
+// The temporary gateway of a command has neither process, so the result is nil there.
 func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) services.Observer {
 	if dp.env.private || len(m.Streams) == 0 {
 		return nil
@@ -99,6 +101,7 @@ type streamFigures struct {
 	kernelErr, processErr error
 }
 
+// trafficOf returns the counters of one stream, and an error message or "".
 func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
 	k, inKernel := f.kernel[forward.KeyOf(s)]
 	p, inProcess := f.process[relay.KeyOf(s)]
@@ -117,7 +120,8 @@ func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
 	case !inProcess:
 		return nil, "the stream process does not have it yet"
 	}
-	return &services.Traffic{ // the kernel enforces source ranges first
+	// Include the kernel's denials, because it checks the source ranges before a connection reaches the process.
+	return &services.Traffic{
 		Active: uint64(p.Active), Unprotected: uint64(p.Active), Connections: p.Connections, ReceivedBytes: p.BytesIn, SentBytes: p.BytesOut,
 		Drops: k.Denied + p.Denied + p.Failed, Denied: k.Denied + p.Denied,
 	}, cmp.Or(p.Error, k.Error)

@@ -9,8 +9,9 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// withoutShadowed returns the Ingresses whose status is written and the problems that become Events. It leaves out the objects that
-// another controller still owns. Their problems are shown by `headgate status` and in the log.
+// withoutShadowed returns the Ingresses whose status headgate should write, and the problems for which it should create Events.
+// It omits "shadowed" objects, which headgate serves during a migration while another controller still owns them.
+// Their problems only appear in `headgate status` and in the log.
 func withoutShadowed(r *compose.Result) (ingresses []snapshot.Key, problems []problem.Problem) {
 	if len(r.Shadowed) == 0 {
 		return r.Served[ingress.Kind], r.Problems

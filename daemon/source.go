@@ -25,47 +25,49 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// source is where the objects come from, and where statuses are written.
+// source abstracts where the Kubernetes objects come from, and where their statuses are written: a cluster, folders of manifests, or
+// nowhere (standalone).
 type source struct {
 	kind    string // "cluster", "manifests" or "standalone"
 	objects reconcile.Source
 	run     func(context.Context) error
-	// writer writes status and Events; it needs the source until it has ended.
+	// runStatusWriter writes statuses and Events. It must stop before run does, because it uses the same connection.
 	writer func(context.Context) error
 	// conflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
 	conflicts func() []problem.Problem
 	// reportTraffic writes Events about failing requests. It is nil if no status is written.
 	reportTraffic func(context.Context, []kubestatus.TrafficEvent)
-	// health may be called from any goroutine; Synced is left to the loop.
+	// health is safe for concurrent use. It leaves the field Synced unset, because that comes from the reconcile loop.
 	health func() admin.Source
-	// afterPass is called by the loop after each successful pass. It does not block.
+	// afterPass is called after each successful pass of the reconcile loop, with the statuses to write. It does not block.
 	afterPass func(kubestatus.Desired)
-	// publish replaces what is written to the status of Ingresses.
+	// publish changes the addresses that are written to the status of Ingresses.
 	publish func(config.Publish) error
-	// setControllers replaces the names that make a GatewayClass ours; nil where everything is read.
+	// setControllers changes the controller names whose GatewayClasses are watched. It is nil unless the source is a cluster.
 	setControllers func([]string)
-	// setAdoption is nil wherever setControllers is.
+	// setAdoption changes which objects of other controllers are watched. It is nil unless the source is a cluster.
 	setAdoption func(kubewatch.Adoption)
-	// apiServers are refused as upstream addresses.
+	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
-	// signs tell the loss guard about faults. relist reads everything again, and may be nil.
+	// signs reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
 	signs  func() lossguard.Signs
 	relist func()
-	// rescan returns once the objects are as new as the call; nil where only a watch brings them.
+	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
 	rescan func(context.Context) error
-	// secrets and configMaps read those that Ingresses name; nil where all are read.
+	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
 	secrets, configMaps reconcile.Named
-	// programmed knows which Gateways and addresses this host serves. The status writers of all hosts ask it.
+	// programmed records which Gateways and addresses this host serves. The status writer of any host can query it.
 	programmed *programmed.Host
 	// cluster and watch are nil unless the source is a cluster.
 	cluster *component.Cluster
 	watch   *kubewatch.Source
 }
 
-// guarded puts the guard in front of what is read.
+// newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty.
 func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
-	if s.watch != nil { // `headgate clusters home` can point it at another cluster
+	// `headgate clusters home` can switch to another cluster at runtime, so identify the cluster by each snapshot's kubeconfig.
+	if s.watch != nil {
 		c.Kubeconfig, _ = s.watch.Kubeconfig()
 		identityOf = func(objects *snapshot.Snapshot) string {
 			return assemble.Identity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
@@ -91,8 +93,8 @@ func newSource(c config.Config, version string, log *slog.Logger) (s source, err
 	return s, err
 }
 
-// newFolders reads manifests. They are unhealthy while a folder cannot be read as a whole; what is wrong with a file is
-// a problem of its own.
+// newFolderSource returns a source that reads manifests from folders. It is unhealthy only while a whole folder is unreadable.
+// An invalid file is reported as a problem of that file.
 func newFolders(c config.Config, log *slog.Logger) (source, error) {
 	folders, err := manifests.New(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir, Logger: log.With("component", "manifests")})
 	if err != nil {
@@ -111,8 +113,8 @@ func newFolders(c config.Config, log *slog.Logger) (source, error) {
 	}, nil
 }
 
-// noticeDeadConnections makes client-go ping a silent connection after 10 s, and give it up 5 s later; by default that takes 45 s. client-go
-// reads these variables when it makes a transport. Values that the administrator has set stay.
+// shortenHTTP2Timeouts makes client-go ping a silent connection after 10 s, and close it 5 s later. By default, that takes 45 s.
+// client-go reads these variables when it creates a transport. Values that the administrator has set are kept.
 func noticeDeadConnections() error {
 	for name, seconds := range map[string]string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "10", "HTTP2_PING_TIMEOUT_SECONDS": "5"} {
 		if _, set := os.LookupEnv(name); set {
@@ -185,7 +187,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	return s, nil
 }
 
-// writePermissions lists the writes that a configuration cannot do without.
+// writePermissions returns the RBAC write permissions that the configuration requires.
 func writePermissions(c config.Config) (permissions []kubewatch.Permission) {
 	for _, rule := range rbac.Rules(rbac.From(c)) {
 		for _, verb := range rule.Verbs {
@@ -199,7 +201,7 @@ func writePermissions(c config.Config) (permissions []kubewatch.Permission) {
 	return permissions
 }
 
-// idle takes the place of a part that is switched off.
+// idle blocks until ctx ends. It is the run function of a part that is switched off.
 func idle(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

@@ -23,15 +23,15 @@ import (
 )
 
 const (
-	// processTimeout bounds what a VIP process or stream process that hangs costs an answer.
+	// processTimeout keeps a hanging VIP process or stream process from blocking a status request.
 	processTimeout = 2 * time.Second
-	// workerInterval is how often the proxy is asked while a worker lags. An idle one reports once a second.
+	// workerInterval is how often nginx is polled while a worker is behind. An idle worker only reports its state once per second.
 	workerInterval = 50 * time.Millisecond
 	notRunning     = "it is not running"
 )
 
-// reporter collects the state of all other parts into the status of the host. It reports that status to the API, the metrics and systemd,
-// and as a grade to the VIP process.
+// reporter combines the state of the daemon's parts into the status of the host, for the API, the metrics and systemd.
+// It also derives the host's health level ("grade") for the VIP process, which moves virtual IPs away from unhealthy hosts.
 type reporter struct {
 	env        *environment
 	inputs     *buildInputs
@@ -43,11 +43,11 @@ type reporter struct {
 
 	grading  grading
 	symptoms symptomState
-	// otherProcesses holds what the VIP process and the stream process have last reported to watchProcesses.
+	// otherProcesses caches the state of the VIP process and the stream process. watchProcesses updates it.
 	otherProcesses atomic.Pointer[admin.Status]
 }
 
-// ownStatus is what the daemon knows without asking another process. It may be called from any goroutine once the daemon is built.
+// ownStatus returns the status without contacting the host's other processes. It is safe for concurrent use.
 func (rp *reporter) ownStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
 
 func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
@@ -56,14 +56,14 @@ func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
 	return s
 }
 
-// healthAt is statusAt without the list of certificates, which is long on a large site.
+// statusWithoutCertificates is a cheaper variant of statusAt, because the list of certificates can be very long.
 func (rp *reporter) healthAt(loop reconcile.Status) admin.Status {
 	s := assemble.StatusWithoutCertificates(rp.reportsAt(loop))
 	s.Grade = assess(s, loop)
 	return s
 }
 
-// reportsAt collects what the parts of the daemon say about themselves.
+// collectReports gathers the raw state of each part of the daemon.
 func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Reports) {
 	base := rp.env.base
 	base.Time = time.Now()
@@ -89,6 +89,7 @@ func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Rep
 		Checks: rp.inputs.checker.Stats(), Guard: rp.inputs.guard.Condition(),
 	}
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
+	// While nginx serves the state that was restored from disk, describe that state.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = rp.plane.logged()
 	}
@@ -98,12 +99,12 @@ func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Rep
 	return base, reports
 }
 
-// status is that of the whole host.
+// status returns the status of the whole host, including the other processes.
 func (rp *reporter) status(ctx context.Context) admin.Status {
 	return rp.withProcesses(ctx, rp.ownStatus())
 }
 
-// withProcesses asks the VIP process and the stream process. A daemon that only explains has neither.
+// withProcesses adds the state of the VIP process and the stream process. The temporary gateway of a command has neither.
 func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Status {
 	if rp.env.private {
 		return s
@@ -127,7 +128,8 @@ func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Sta
 	return s
 }
 
-// vipProcess is nil if the process neither answers nor has anything to do. The grade is empty unless the process reports one.
+// vipProcessStatus queries the VIP process. The first result is nil if the process does not respond but is not needed either.
+// The grade is empty unless the process reports one.
 func (dp *dataPlane) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment, health.List) {
 	c := dp.env.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
@@ -136,14 +138,14 @@ func (dp *dataPlane) vipProcess(ctx context.Context, ways reach.Summary) (*admin
 		faults := conditions.Degrading().Messages()
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
-	// A node that is not reached may lack a route that only this process could add.
+	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
 	if c.SharesAddresses() || dp.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
 		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
 }
 
-// streamProcess is nil if the process neither answers nor has anything to do.
+// streamProcessStatus queries the stream process. It returns nil if the process does not respond but is not needed either.
 func (dp *dataPlane) streamProcess(ctx context.Context) *admin.Process {
 	wanted := dp.relay.Condition()
 	s, err := relay.Ask(ctx, dp.env.paths.ProxyDir)
@@ -167,7 +169,8 @@ func whySilent(err error) string {
 	return socket.Reason(err, notRunning)
 }
 
-// awaitStatus applies the newest state of the source, and waits until all parts of the host have it or ctx ends.
+// awaitStatus implements `headgate status --wait`. It applies the newest objects, and waits until they are served or ctx ends.
+// The field Pending of the result lists everything that has not caught up.
 func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	var pending []string
 	add := func(bad bool, why string) {
@@ -193,8 +196,9 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	return s
 }
 
-// awaitWorkers reports whether all workers that take connections came to serve the loop's configuration and at least its revision.
-// Later revisions do not prolong the wait, so it ends in a cluster that never rests, too. It notes the workers in loop.
+// awaitWorkers waits until all active nginx workers run the nginx.conf of loop, and have at least its revision of the routes.
+// It returns false if ctx ends first. Newer revisions do not extend the wait, so it also finishes in a constantly changing cluster.
+// It stores the workers' latest state in loop.
 func (dp *dataPlane) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool {
 	lags := func(w luapush.Worker) bool { return w.Generation != loop.Proxy.Generation || w.Revision < loop.Applied }
 	for {

@@ -14,26 +14,28 @@ import (
 )
 
 const (
-	// failingRoutesInterval matches how often the traffic meter gets new figures. Ranking all routes more often would find nothing new.
+	// failingRoutesInterval is how often the failing routes are recomputed. The traffic statistics are not updated more often than that.
 	failingRoutesInterval = 2 * time.Second
 	maxFailingRoutes      = 50
-	// releaseTime is how long a deletion that `headgate accept` has released may take to be applied, without counting as a new loss.
+	// acceptGracePeriod is the time after `headgate accept` in which disappearing routes are expected, and are not reported again.
 	releaseTime = 30 * time.Second
 )
 
-// symptomState is what the daemon remembers in order to detect the conditions of package symptoms.
+// symptomState holds the history that is needed to detect signs of an outage: routes whose requests fail, and a sudden drop in the
+// number of routes or endpoints (a "loss").
 type symptomState struct {
 	mu            sync.Mutex // guards the fields below
 	losses        symptoms.Losses
-	storedLosses  symptoms.ReportedLosses
+	storedLosses  symptoms.ReportedLosses // the content of lossFile
 	acceptUntil   time.Time
-	inventory     symptoms.Inventory
-	counted       *compose.Result // the build that inventory describes
+	inventory     symptoms.Inventory // the current numbers of routes and endpoints
+	counted       *compose.Result    // the build that inventory describes
 	failingRoutes health.List
 	rankedAt      time.Time
 }
 
-// observeSymptoms takes a sample, and returns the conditions. It needs no timer, because notifySystemd reads the status every second.
+// observeSymptoms updates the history, and returns the resulting health conditions. It runs whenever the status is read.
+// No timer is needed, because notifySystemd reads the status every second.
 func (rp *reporter) observeSymptoms() health.List {
 	s := &rp.symptoms
 	s.mu.Lock()
@@ -41,7 +43,7 @@ func (rp *reporter) observeSymptoms() health.List {
 	now := time.Now()
 	if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
 		if s.counted == nil {
-			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // without the file, no loss is known
+			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // A missing file means no losses.
 			s.losses.Restore(s.storedLosses)
 		}
 		s.counted = loop.Result
@@ -65,12 +67,13 @@ func (rp *reporter) observeSymptoms() health.List {
 	return slices.Concat(losses, s.failingRoutes, rp.syncer.buildTimer.Conditions(now))
 }
 
-// lossFile is in the runtime folder, so that writing it cannot block the status on a slow disk.
+// lossFile returns the file that preserves reported losses across a restart. It is in the runtime folder, so that a slow disk cannot
+// block the status.
 func (rp *reporter) lossFile() string {
 	return filepath.Join(rp.env.config.RuntimeDir, "admin", "losses.json")
 }
 
-// acceptLosses dismisses the current loss, and those of the given time from now on. It reports whether there was a loss.
+// acceptLosses dismisses the current loss, and any further loss within the grace period. It reports whether there was a loss.
 func (s *symptomState) acceptLosses(during time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +81,7 @@ func (s *symptomState) acceptLosses(during time.Duration) bool {
 	return s.losses.Accept()
 }
 
-// whyClosed says why the gateway itself refuses the requests of a route, or returns "".
+// whyClosed returns the reason why the gateway itself rejects all requests of a route (fails closed), or "".
 func (rp *reporter) whyClosed(key traffic.RouteKey) string {
 	table, _ := rp.routeTable()
 	return table.Closed(key)

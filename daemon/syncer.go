@@ -28,7 +28,8 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// syncer connects the reconcile loop to its inputs and to the data plane. It also knows the result of the last sync run.
+// syncer connects the reconcile loop to its inputs and outputs. That loop builds routes from the Kubernetes objects, and applies them
+// to nginx and the kernel. Other parts of the daemon get the latest build from the syncer.
 type syncer struct {
 	env        *environment
 	inputs     *buildInputs
@@ -37,13 +38,13 @@ type syncer struct {
 	components *components
 
 	loop *reconcile.Loop
-	// objects is what the loop reads: the source, behind the loss guard, with the layers of the components on top.
+	// objects is the loop's input: the source's objects, filtered by the loss guard, plus the objects that components add.
 	objects    *layers.Stack
 	problems   *kubestatus.ProblemLog
 	buildTimer symptoms.BuildTimer
-	// history lists the recent pushes and reloads.
+	// history lists the recent changes to nginx.
 	history *changes.History
-	// outline describes the routes in the state log, for the time before the first build. It is dropped once a build has been applied.
+	// outline lazily summarizes the routes that were restored from disk. It is set to nil once the first build has been applied.
 	outline atomic.Pointer[func() *compose.Result]
 	// loaded (capacity 1) signals that a complete state is served.
 	loaded chan struct{}
@@ -63,8 +64,8 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 	return sy
 }
 
-// buildLoop puts the first configuration in force, and creates the reconcile loop for it. The loop reports its timings to metrics, and
-// each push or reload to events.
+// buildLoop activates the initial configuration, and creates the reconcile loop.
+// The loop reports its timings to metrics, and each change to nginx to events.
 func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events *api.Events) {
 	f := sy.translator.firstInForce(ctx)
 	sy.env.inForce.Store(f)
@@ -73,7 +74,9 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		components: sy.components.all, observe: metrics.ObserveBuild, timer: &sy.buildTimer, log: sy.env.log,
 	}
 	kept := sy.inputs.lastGood.Load()
-	if kept.Classless == nil { // older releases did not store this list, so everything that they served may stay served
+	// Classless lists the Ingresses without a class that stay served because they were served before.
+	// Older releases did not store that list, so use all Ingresses that they served.
+	if kept.Classless == nil {
 		kept.Classless = sy.plane.logged().Served()
 	}
 	builder.Remember(kept)
@@ -85,7 +88,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.Applied,
 		Recorder: sy.history, Log: sy.env.log.With("component", "reconcile"),
 	}
-	if !sy.env.private { // a private gateway neither contacts backends nor changes the host's network
+	if !sy.env.private { // The temporary gateway of a command must not contact backends or change the host's network.
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.forward
 		c.Forwarded = sy.plane.kernel.Changed()
@@ -99,7 +102,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	sy.loop = reconcile.New(c)
 }
 
-// configure has the loop work with f and its builder.
+// configure updates the loop's settings c for a configuration and its builder.
 func (sy *syncer) configure(c *reconcile.Config, f *inForce, builder *loopBuilder) {
 	c.Builder = builder
 	c.Layout = f.layout
@@ -112,9 +115,11 @@ func (sy *syncer) configure(c *reconcile.Config, f *inForce, builder *loopBuilde
 	builder.options = f.options
 	c.Adapt = sy.followConfigMap(f, builder)
 	if f.compat.lost {
-		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
+		// The ConfigMap's access restrictions are unknown, so nginx must not start listening with the routes from disk.
+		c.Listeners = nil
 	}
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(f.included) })
+	// Applied runs after each successful pass. It saves the state, and notifies the components and the status writer.
 	c.Applied = func(p reconcile.Pass) {
 		saveIncluded()
 		sy.inputs.ways.Applied()
@@ -139,6 +144,7 @@ func (sy *syncer) configure(c *reconcile.Config, f *inForce, builder *loopBuilde
 	}
 }
 
+// newestObjects returns the latest objects, even if the loop has not applied them yet.
 func (sy *syncer) newestObjects() *snapshot.Snapshot {
 	objects, complete := sy.inputs.source.objects.Snapshot()
 	if keeper := sy.components.home; keeper != nil && !complete {
@@ -147,16 +153,18 @@ func (sy *syncer) newestObjects() *snapshot.Snapshot {
 	return sy.objects.Preview(objects)
 }
 
-// listed is the last build. A daemon that started while its source was away has none, and lists an outline of the last known good state.
+// latestResult returns the last build. If the source has been unreachable since the start, there is no build yet.
+// It then returns the outline of the state from disk, and built is false.
 func (sy *syncer) listed() (r *compose.Result, built bool) {
-	outline := sy.outline.Load() // first: when it is dropped, there is a result
+	// Load the outline first. If it is already nil, a result is guaranteed to exist.
+	outline := sy.outline.Load()
 	if r := sy.loop.Status().Result; r != nil {
 		return r, true
 	}
 	return (*outline)(), false
 }
 
-// upstreams are those of the last build.
+// upstreams returns the upstreams of the last build.
 func (sy *syncer) upstreams() []*model.Upstream {
 	if r := sy.loop.Status().Result; r != nil {
 		return r.Model.Upstreams.Slice()
@@ -172,7 +180,8 @@ func (sy *syncer) apiServers() []netip.Addr {
 	return sy.inputs.source.apiServers()
 }
 
-// acceptLosses releases what the loss guards of all clusters hold back. If several hold something, it returns the home's report.
+// acceptLosses applies the mass deletions that the loss guards of all clusters are holding back.
+// If several guards hold something back, it returns the report for the primary cluster.
 func (sy *syncer) acceptLosses() lossguard.Report {
 	report := sy.inputs.guard.Accept()
 	if manager := sy.components.clusters; manager != nil {

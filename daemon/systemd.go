@@ -10,12 +10,13 @@ import (
 	"headgate/internal/tick"
 )
 
-// processInterval is how often the VIP process and the stream process are asked for systemd's status line.
+// processInterval is how often the VIP process and the stream process are polled for the status line in `systemctl status`.
 const processInterval = 6 * time.Second
 
-// processStartTime delays the first question, because systemd may start those processes after the daemon.
+// firstPollDelay gives systemd time to start those processes, which may start after the daemon.
 const processStartTime = 20 * time.Second
 
+// notifySystemd reports readiness and status to systemd, and feeds its watchdog, until ctx ends.
 func (rp *reporter) notifySystemd(ctx context.Context) error {
 	status := func() admin.Status {
 		s := rp.healthAt(rp.syncer.loop.Status())
@@ -29,7 +30,8 @@ func (rp *reporter) notifySystemd(ctx context.Context) error {
 	return notify.Run(ctx, status, rp.syncer.loop.Beats, notify.Send)
 }
 
-// watchProcesses keeps rp.otherProcesses current. It has its own goroutine, so that a process that hangs cannot delay the watchdog.
+// watchProcesses keeps rp.otherProcesses up to date. It runs separately from notifySystemd, so that a hanging process cannot delay the
+// watchdog messages.
 func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
 		return idle(ctx)

@@ -21,7 +21,8 @@ type telemetry struct {
 	traces  *tracing.Exporter
 }
 
-// newTelemetry calls neither function. Each scrape calls status, and the trace exporter calls loop to look up the routes of spans.
+// newTelemetry only stores the two callbacks, so they need not work yet. Each metrics scrape calls status, and the trace exporter
+// calls loop to look up the route of a span.
 func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status, loop func() reconcile.Status) *telemetry {
 	tm := &telemetry{env: env, plane: plane, metrics: admin.NewMetrics(status)}
 	tm.metrics.Follow(plane.control.Metrics)
@@ -29,6 +30,7 @@ func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status
 	return tm
 }
 
+// meterTraffic keeps collecting request counts and failures from nginx until ctx ends.
 func (tm *telemetry) meterTraffic(ctx context.Context) error {
 	return tm.traffic.Run(ctx, traffic.Config{
 		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),

@@ -9,10 +9,12 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
+// openTracing creates the exporter for the trace spans that nginx records. It also links the latency histograms to example traces
+// (Prometheus exemplars). loop returns the latest build, in which the exporter looks up routes.
 func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 	settings := func() config.Tracing {
 		t := tm.env.inForce.Load().config.Tracing
-		if tm.env.private {
+		if tm.env.private { // The temporary gateway of a command exports no traces.
 			t.Endpoint = ""
 		}
 		return t

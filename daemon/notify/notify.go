@@ -1,5 +1,8 @@
-// Package notify reports readiness and status to systemd (sd_notify(3)). It sends READY once the proxy serves a complete or the last known
-// good state, STATUS at each change, WATCHDOG while the loop is alive, and STOPPING at the end. daemon runs it.
+// Package notify reports the daemon's state to systemd (sd_notify(3)). It sends:
+//   - READY once nginx serves the current routes, or the last known good routes from disk,
+//   - STATUS whenever the status line changes,
+//   - WATCHDOG as long as the reconcile loop makes progress,
+//   - STOPPING at the end.
 package notify
 
 import (
@@ -15,7 +18,7 @@ import (
 	"headgate/internal/tick"
 )
 
-// interval is how often the status is polled. Until READY it is firstInterval, because systemctl waits.
+// interval is how often the status is polled. Before READY, the shorter startupInterval applies, because `systemctl start` is waiting.
 const (
 	interval      = time.Second
 	firstInterval = 50 * time.Millisecond
@@ -32,8 +35,8 @@ func Send(message string) error {
 	return nil
 }
 
-// Run reports changes until ctx ends. It feeds the watchdog only while beats rises, so systemd ends a process whose loop hangs. An error of
-// send ends Run.
+// Run sends notifications until ctx ends or send fails. heartbeats returns a counter that the reconcile loop increments.
+// Run feeds the watchdog only while that counter rises, so systemd kills a daemon whose loop hangs.
 func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {
 	every := firstInterval
 	ready := false
@@ -47,7 +50,7 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 			}
 		}
 		s := status()
-		// The last known good state counts: a host that boots during an outage of its cluster is up.
+		// Serving the routes from disk counts as ready, so that a host can finish booting while its cluster is down.
 		if (s.Ready || s.LastKnownGood) && !ready {
 			ready = true
 			every = interval
@@ -69,7 +72,7 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 	}
 }
 
-// line is the text of STATUS: the state of the host, and its first condition.
+// statusLine returns the text of STATUS: the state of the host, and its first health condition.
 func line(s admin.Status) string {
 	served := fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems",
 		s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))

@@ -20,6 +20,7 @@ func ready() admin.Status {
 	return s
 }
 
+// The daemon starts, becomes ready, loses its source, and stops. Each change must be sent exactly once.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Pointer[admin.Status]
@@ -30,14 +31,14 @@ func TestRun(t *testing.T) {
 		go func() {
 			ended <- Run(ctx, func() admin.Status { return *status.Load() }, hung, func(m string) error { sent = append(sent, m); return nil })
 		}()
-		time.Sleep(10 * interval) // the fake clock of synctest
+		time.Sleep(10 * interval) // synctest's fake clock makes these sleeps instant.
 		good := ready()
 		status.Store(&good)
-		time.Sleep(10 * interval) // likewise
+		time.Sleep(10 * interval) // fake clock
 		lost := ready()
 		lost.Ready, lost.Source.Healthy, lost.Source.Error = false, false, "refused"
 		status.Store(&lost)
-		time.Sleep(interval) // likewise
+		time.Sleep(interval) // fake clock
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -55,12 +56,12 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// hung are the beats of a loop that does nothing.
+// noHeartbeats is the heartbeat counter of a reconcile loop that never runs, so that no watchdog messages are sent.
 func hung() uint64 { return 0 }
 
 func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const alive, dead = 5, 20 // intervals
+		const alive, dead = 5, 20 // The loop runs for 5 intervals, and then hangs for 20.
 		started := time.Now()
 		beats := func() uint64 { return min(uint64(time.Since(started)/interval), alive) }
 		fed := 0
