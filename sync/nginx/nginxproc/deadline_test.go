@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// busyFor returns Lua code that keeps nginx runnable, as it is on a host whose CPUs are all in use. nginx -t does not run it.
+// busyFor returns Lua code for init_by_lua that spins for the given time. The master then looks as it does on a host with overloaded
+// CPUs. The code spins only during a reload, when the shared dict "meta" already has several keys.
 func busyFor(d time.Duration) string {
 	return fmt.Sprintf(`if ngx.shared.meta:get_keys(0)[2] then
 		ngx.update_time()
@@ -17,7 +18,7 @@ func busyFor(d time.Duration) string {
 	end`, d.Seconds())
 }
 
-// runningProxy returns a proxy that serves the generation "first", and has this timeout for later reloads.
+// runningProxy starts a real nginx with a configuration named "first". reloadTimeout applies to later reloads.
 func (b *bench) runningProxy(reloadTimeout time.Duration) *Proxy {
 	p := New(b.config())
 	b.apply(p, b.conf("first", "", ""))
@@ -26,6 +27,7 @@ func (b *bench) runningProxy(reloadTimeout time.Duration) *Proxy {
 	return p
 }
 
+// The reload takes 4 s, which exceeds the timeout. It must still succeed, because the timeout is extended while the master is busy.
 func TestSlowReloadIsNotRolledBack(t *testing.T) {
 	b := newBench(t)
 	p := b.runningProxy(3 * time.Second)

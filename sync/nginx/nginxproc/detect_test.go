@@ -10,22 +10,27 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// These are sample outputs of `nginx -V`.
 const (
 	debianVersion = `nginx version: nginx/1.22.1
 built with OpenSSL 3.0.15 3 Sep 2024
 TLS SNI support enabled
-configure arguments: --with-threads --with-cc-opt='-g -O2' --prefix=/usr/share/nginx --conf-path=/etc/nginx/nginx.conf --modules-path=/usr/lib/nginx/modules --with-http_ssl_module
+configure arguments: --with-threads --with-cc-opt='-g -O2' --prefix=/usr/share/nginx --conf-path=/etc/nginx/nginx.conf ` +
+		`--modules-path=/usr/lib/nginx/modules --with-http_ssl_module
 `
 	openRestyVersion = `nginx version: openresty/1.27.1.1
 built with OpenSSL 3.0.15 3 Sep 2024
-configure arguments: --with-threads --prefix=/usr/local/openresty/nginx --with-cc-opt=-O2 --with-http_v3_module --add-module=../ngx_devel_kit-0.3.3 --add-module=../echo-nginx-module-0.63 --add-module=../ngx_lua-0.10.27 --add-module=../ngx_lua_upstream-0.07
+configure arguments: --with-threads --prefix=/usr/local/openresty/nginx --with-cc-opt=-O2 --with-http_v3_module ` +
+		`--add-module=../ngx_devel_kit-0.3.3 --add-module=../echo-nginx-module-0.63 ` +
+		`--add-module=../ngx_lua-0.10.27 --add-module=../ngx_lua_upstream-0.07
 `
 	rhelVersion = `nginx version: nginx/1.20.1
 configure arguments: --with-threads --prefix=/usr/share/nginx --modules-path=/usr/lib64/nginx/modules --with-compat
 `
 )
 
-// tree makes a fake host; nginx binaries are scripts that print what they are.
+// makeFakeRoot creates a fake root file system, and returns its path. nginx maps the path of each fake binary to the text that it
+// prints for `nginx -V`. The other files are empty.
 func tree(t *testing.T, nginx map[string]string, files ...string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -65,6 +70,7 @@ func openRestyFiles() []string {
 	}
 }
 
+// TestDetect checks which binary, modules and Lua libraries are chosen. In the paths, "ROOT" stands for the fake root folder.
 func TestDetect(t *testing.T) {
 	const openResty = "/usr/local/openresty/nginx/sbin/nginx"
 	for name, tc := range map[string]struct {
@@ -238,6 +244,7 @@ func TestDetectTellsWhatIsMissing(t *testing.T) {
 	}
 }
 
+// TestParseTestOutput extracts the error message and the line number from outputs of `nginx -t`.
 func TestParseTest(t *testing.T) {
 	for name, tc := range map[string]struct {
 		output string
@@ -286,7 +293,7 @@ func FuzzParseTest(f *testing.F) {
 	f.Add("")
 	f.Fuzz(func(t *testing.T, output string) {
 		if e := parseTest(output, "/c"); e.Line < 0 && e.Message == "" {
-			t.Error("nothing told")
+			t.Error("the error has no message")
 		}
 	})
 }
@@ -305,7 +312,7 @@ func TestFeatures(t *testing.T) {
 		debianVersion:                          {},
 		openRestyVersion:                       {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.25.0\n" + with: {},
-		"nginx version: nginx/1.25.2\n" + with: {HTTP2Directive: true}, // no Lua module knows its HTTP/3
+		"nginx version: nginx/1.25.2\n" + with: {HTTP2Directive: true}, // the Lua module supports HTTP/3 only from 1.25.3
 		"nginx version: nginx/1.25.3\n" + with: {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true, NoThreads: true},
 	} {

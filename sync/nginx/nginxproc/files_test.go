@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// with adds files that the configuration includes: nginx reads them with it.
+// withFiles adds the named files to c, each with an include directive, so that nginx fails if a file is missing.
 func (b *bench) with(c Conf, names ...string) Conf {
 	var extra strings.Builder
 	for _, name := range names {
@@ -38,8 +38,10 @@ func (b *bench) files() []string {
 	return names
 }
 
-// TestFiles: what a configuration names lies there before nginx reads it, and goes when neither the configuration nor
-// the last good one names it.
+// TestFiles applies a series of configurations to a real nginx. The files that a configuration refers to must be written before nginx
+// reads them, and deleted once neither the current nor the last good configuration refers to them.
+//
+// The arguments of conf are the configuration's name, Lua code for init_by_lua, and extra directives.
 func TestFiles(t *testing.T) {
 	b := newBench(t)
 	cfg := b.config()
@@ -64,11 +66,11 @@ func TestFiles(t *testing.T) {
 		t.Errorf("%v %v", info, err)
 	}
 	b.apply(p, b.with(b.conf("two", "", ""), "b.pem", "c.pem"))
-	expect("the last good one still names a", "a.pem", "b.pem", "c.pem")
+	expect("the last good configuration still uses a.pem", "a.pem", "b.pem", "c.pem")
 	b.apply(p, b.with(b.conf("three", "", ""), "c.pem"))
-	expect("nobody names a any more", "b.pem", "c.pem")
+	expect("a.pem is no longer used", "b.pem", "c.pem")
 
-	// What is only tried, or refused, leaves nothing behind.
+	// A configuration that is only tested, or is rejected, leaves no files behind.
 	if err := p.Test(t.Context(), b.with(b.conf("tried", "", ""), "d.pem")); err != nil {
 		t.Error(err)
 	}
@@ -80,30 +82,30 @@ func TestFiles(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	expect("refused", "b.pem", "c.pem")
-	// One that passes nginx -t and does not come up: nginx goes back, and reads its files again.
+	// This configuration passes nginx -t but fails to load. The rollback needs the files of the previous configuration.
 	err = p.Apply(t.Context(), b.with(b.conf("broken", `error("broken")`, ""), "f.pem"))
 	var failed *ReloadError
 	if !errors.As(err, &failed) {
 		t.Errorf("%v", err)
 	}
-	b.eventually("the generation before", b.serves("three"))
-	expect("gone back", "c.pem")
+	b.eventually("the previous configuration", b.serves("three"))
+	expect("rolled back", "c.pem")
 
-	// A file that was damaged is written again, and a leftover goes.
+	// A damaged file is rewritten, and an unknown file is deleted.
 	for _, name := range []string{"c.pem", "leftover"} {
 		if err := os.WriteFile(filepath.Join(b.path("tls"), name), []byte("damaged"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	b.apply(p, b.with(b.conf("four", "", ""), "c.pem"))
-	expect("mended", "c.pem")
+	expect("repaired", "c.pem")
 	if text, err := os.ReadFile(filepath.Join(b.path("tls"), "c.pem")); err != nil || string(text) != "# c.pem\n" {
 		t.Errorf("%q, %v", text, err)
 	}
 }
 
-// TestTidy: what a daemon left that was killed between the first file of a configuration and its reload goes with the next one's
-// start, and nothing else does.
+// TestAdoptRemovesLeftovers simulates a daemon that was killed while it prepared a new configuration.
+// The next daemon must delete that configuration's files, but keep the files that are still in use.
 func TestTidy(t *testing.T) {
 	b := newBench(t)
 	cfg := b.config()
@@ -111,6 +113,7 @@ func TestTidy(t *testing.T) {
 	first := New(cfg)
 	b.run(first)
 	b.apply(first, b.with(b.conf("one", "", ""), "a.pem"))
+	// Run a short command to get the PID of a process that has exited.
 	gone := exec.CommandContext(t.Context(), "true")
 	if err := gone.Run(); err != nil {
 		t.Fatal(err)
@@ -118,7 +121,7 @@ func TestTidy(t *testing.T) {
 	cfg.PIDFile = b.path("nginx.pid")
 	tests := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
 	left := []string{b.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"), tests(gone.Process.Pid)}
-	boot := b.with(b.conf("boot", "", ""), "c.pem").Text // the unit of nginx is at it
+	boot := b.with(b.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
 	if err := os.WriteFile(b.path("nginx.conf.boot"), boot, 0o600); err != nil {
 		t.Fatal(err)
 	}

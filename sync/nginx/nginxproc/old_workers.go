@@ -10,12 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxOldLoads bounds the earlier configurations whose workers still serve connections. WebSockets may last for days, and each worker keeps its
-// memory. Without a bound, a tenant who forces reload after reload could exhaust the host.
+// maxDrainingGenerations limits how many previous configurations (generations) may still have nginx workers.
+// After a reload, the old workers stay until their connections close, which can take days with WebSockets. Each worker keeps its
+// memory, so without a limit, a tenant who causes many reloads could exhaust the host's memory.
 const maxOldLoads = 8
 
-// signalReload sends SIGHUP to a master. If that leaves more than maxOldLoads earlier configurations, the workers of the oldest are ended with
-// their connections.
+// signalReload sends SIGHUP to the master. If the reload exceeds maxDrainingGenerations, it also terminates the oldest workers, which
+// closes their connections.
 func (p *Proxy) signalReload(m process) error {
 	surplus := surplusWorkers(children(m.pid))
 	if err := m.signal(unix.SIGHUP); err != nil {
@@ -34,7 +35,7 @@ func (p *Proxy) signalReload(m process) error {
 	return nil
 }
 
-// DrainingLoads returns how many earlier configurations still have workers, and the limit beyond which the oldest are ended.
+// DrainingGenerations estimates how many previous configurations still have workers. It also returns the limit.
 func (p *Proxy) DrainingLoads() (now, most int) {
 	old, present := split(children(p.Condition().MasterPID))
 	return (len(old) + present - 1) / present, maxOldLoads
@@ -43,18 +44,20 @@ func (p *Proxy) DrainingLoads() (now, most int) {
 // surplusWorkers lists the old workers that exceed the limit after the next reload.
 func surplusWorkers(workers []process) []process {
 	old, present := split(workers)
-	// Each configuration is assumed to have as many workers as the present one, although an older one may have fewer left.
+	// Assume that each generation has as many workers as the active generation, although some of its workers may have exited.
+	// Subtract one generation, because the active workers are about to start draining too.
 	surplus := len(old) - (maxOldLoads-1)*present
 	return old[:max(0, surplus)]
 }
 
-// split gives the old workers, the oldest first, and the number of those that take requests, at least 1.
+// classifyWorkers returns the draining workers, oldest first, and the number of active workers. That number is at least 1, so that
+// callers can divide by it.
 func split(workers []process) (old []process, present int) {
 	for _, w := range workers {
 		switch {
 		case w.title == workerTitle:
 			present++
-		case strings.HasPrefix(w.title, workerTitle): // it is shutting down
+		case strings.HasPrefix(w.title, workerTitle): // "nginx: worker process is shutting down"
 			old = append(old, w)
 		}
 	}

@@ -14,13 +14,13 @@ import (
 // Free reports whether a new socket could listen on a TCP address.
 func (*Proxy) Free(a netip.AddrPort) bool { return tryBind(a) == nil }
 
-// Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. supervised reports that another
-// unit of systemd has the address, and will want it again after a restart.
+// Unavailable returns a message that says why nginx cannot listen on a TCP address. The message is empty if the address is free, or if
+// nginx already listens on it. supervised is true if another systemd unit has the address, and so will bind it again after a restart.
 func (p *Proxy) Unavailable(a netip.AddrPort) (why string, supervised bool) {
 	if why, _ = p.examinePort(a); why == "" {
 		return "", false
 	}
-	// A worker without a master looks like another program if it closes its sockets while it is examined.
+	// Check a second time. An nginx worker whose master has died looks like another program if it closes its sockets during the check.
 	return p.examinePort(a)
 }
 
@@ -43,23 +43,24 @@ func (p *Proxy) examinePort(a netip.AddrPort) (why string, supervised bool) {
 	if at := slices.IndexFunc(all, func(s listener) bool { return s.excludes(endpoint{AddrPort: a}) }); at >= 0 {
 		held := all[at].address
 		switch holder = all[at].holder(); {
-		case !slices.Contains(ours, endpoint{AddrPort: held}) || !p.isOurs(holder):
-		case held == a:
+		case !slices.Contains(ours, endpoint{AddrPort: held}) || !p.isOurs(holder): // another program has the socket
+		case held == a: // nginx already listens on this address
 			return "", false
-		default:
+		default: // nginx listens on an overlapping address, such as the wildcard
 			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", a, held), false
 		}
 	}
 	return takenBy(a, holder)
 }
 
-// InUse says which program would get the connections to a TCP address that is to be forwarded, or "". Loopback is not forwarded,
-// and nginx and the stream process give way.
+// InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns
+// a message that names it. It ignores loopback sockets, because loopback traffic is not forwarded. It also ignores headgate's own
+// processes, which give up the port.
 func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
 	if tryBind(a) == nil {
 		return "", false
 	}
-	all, _ := listening() // after an error no program is blamed
+	all, _ := listening() // if the sockets cannot be listed, report no conflict
 	for _, s := range all {
 		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(endpoint{AddrPort: a}) {
 			continue
@@ -71,7 +72,8 @@ func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
 	return "", false
 }
 
-// isHeadgate reports whether the holder may be the stream process. Its name can change with an upgrade.
+// mayBeStreamProcess reports whether the holder may be headgate's TCP proxy, `headgate stream run`.
+// It does not check the program's name, which can change with an upgrade.
 func (h Holder) isHeadgate() bool {
 	if h.PID == 0 && h.Unit == unitOf(os.Getpid()) || h.Unit == "headgate-stream.service" {
 		return true
@@ -84,7 +86,8 @@ func takenBy(a netip.AddrPort, holder Holder) (why string, supervised bool) {
 	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder), holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
 }
 
-// tryBind binds as nginx does. It does not listen, so it takes no connection and blocks no other program.
+// tryBind binds the address with the same socket options as nginx, and closes it again. It does not call listen, so it neither
+// receives connections nor blocks another program.
 func tryBind(a netip.AddrPort) error {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()})
 	if a.Addr().Is4() {

@@ -8,16 +8,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// UDPSocket is a socket of another program that takes the packets of any sender.
+// UDPSocket is an unconnected UDP socket of another program.
 type UDPSocket struct {
 	Address netip.AddrPort
 	Holder  Holder
 }
 
-// UDPInUse finds the sockets of other programs on UDP addresses that are to be forwarded. If there are several, a wildcard socket wins. It
-// binds nothing, because that would take packets away. Only one goroutine may call it, at most once a second.
+// UDPInUse finds port conflicts for the UDP addresses that headgate wants to forward to Services. It maps each conflicting address to
+// the other program's socket. If several sockets conflict, it prefers a socket that is bound to the wildcard address.
+//
+// It asks the kernel instead of trying to bind, because a bound socket would steal packets.
+// Only one goroutine may call it, at most once a second.
 func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
-	all, _ := socketsOf(diagRequest{unix.AF_INET, true}, diagRequest{unix.AF_INET6, true}) // after an error no program is blamed
+	// If the sockets cannot be listed, report no conflicts.
+	all, _ := socketsOf(diagRequest{family: unix.AF_INET, udp: true}, diagRequest{family: unix.AF_INET6, udp: true})
 	slices.SortFunc(all, func(a, b listener) int { return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode)) })
 	byPort := map[uint16][]listener{}
 	for _, s := range all {
@@ -26,10 +30,14 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 		}
 	}
 	found := map[netip.AddrPort]UDPSocket{}
-	holders := map[uint32]*Holder{}
+	holders := map[uint32]*Holder{} // by socket inode; becomes the cache for the next call
 	for _, a := range wanted {
 		for _, s := range byPort[a.Port()] {
-			if first, ok := found[a]; !s.excludes(endpoint{a, true}) || ok && (first.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
+			if !s.excludes(endpoint{AddrPort: a, udp: true}) {
+				continue
+			}
+			// Replace an earlier match only if that gets us from a specific address to a wildcard.
+			if earlier, ok := found[a]; ok && (earlier.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
 				continue
 			}
 			h, known := p.udpHolders[s.inode]
@@ -45,7 +53,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	return found
 }
 
-// otherProgram returns nil for a socket of nginx or the stream process.
+// otherProgram returns the process that owns the socket, or nil if that is headgate's nginx or its stream process (the TCP proxy).
 func (p *Proxy) otherProgram(s listener) *Holder {
 	if h := s.holder(); !p.isOurs(h) && !h.isHeadgate() {
 		return &h

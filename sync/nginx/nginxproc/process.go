@@ -13,11 +13,11 @@ import (
 	hostprocess "headgate/internal/process"
 )
 
-// The titles that nginx gives its processes.
+// These are the titles that nginx gives its processes, as ps shows them.
 const (
 	masterTitle = "nginx: master process "
-	workerTitle = "nginx: worker process" // of a worker that takes requests
-	cacheTitle  = "nginx: cache "         // begins those of the cache's manager and loader
+	workerTitle = "nginx: worker process" // an active worker; a draining worker appends "is shutting down"
+	cacheTitle  = "nginx: cache "         // prefix for the cache manager and the cache loader
 )
 
 // process is one process of this host. The start time distinguishes it from a later one with the same ID.
@@ -26,13 +26,13 @@ type process struct {
 	started uint64 // clock ticks since boot (proc(5), field 22)
 	parent  int
 	title   string // the command line, NULs as spaces
-	copied  bool   // it was forked, and has neither executed a program nor detached itself
+	copied  bool   // forked, but has called neither exec nor setsid, like an nginx worker
 }
 
-// forkedFlag is PF_FORKNOEXEC among the flags of a process (include/linux/sched.h), which ps(1) shows as F 1.
+// forkedFlag is the process flag PF_FORKNOEXEC, "forked but did not exec" (include/linux/sched.h). ps shows it as 1 in the column F.
 const forkedFlag = 0x40
 
-// inspect reads a process from /proc. ok is false when there is none, or only its zombie.
+// inspect reads a process from /proc. It returns false if the process does not exist or is a zombie.
 func inspect(pid int) (process, bool) {
 	stat, err := hostprocess.ByPID(pid).Stat()
 	if err != nil || stat.State == "Z" || stat.State == "X" {
@@ -46,7 +46,7 @@ func inspect(pid int) (process, bool) {
 	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, copied: copied}, true
 }
 
-// inspectMaster is inspect for a process with the title of a master. Of any other it reads only the title.
+// inspectMaster is like inspect, but returns false early if the process does not have the title of an nginx master.
 func inspectMaster(pid int) (process, bool) {
 	if title, _ := hostprocess.ByPID(pid).CommandLine(); !strings.HasPrefix(title, masterTitle) {
 		return process{}, false
@@ -57,30 +57,31 @@ func inspectMaster(pid int) (process, bool) {
 // isBusy reports whether a process is running, or is waiting for a CPU or a disk.
 func isBusy(pid int) bool { return hostprocess.IsBusyState(hostprocess.ByPID(pid).State()) }
 
-// alive reports whether p still runs (and is not another process by now).
+// alive reports whether p is still running. It returns false if another process has reused the PID.
 func (p process) alive() bool {
 	now, ok := inspect(p.pid)
 	return ok && now.started == p.started
 }
 
-// same reports whether p and q are one process, whatever its title is by now.
+// same reports whether p and q are the same process, even if its title has changed.
 func (p process) same(q process) bool { return p.pid == q.pid && p.started == q.started }
 
-// isMaster does not trust the title alone, which a worker has from its master until it has started.
+// isMaster reports whether p is an nginx master. The title alone is not enough, because a freshly forked worker still has the master's
+// title.
 func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) && !p.copied }
 
-// runs reports whether p is a master that was started with our configuration file.
+// isMasterFor reports whether p is a master that was started with the given configuration file.
 func (p process) runs(conf string) bool {
 	return p.isMaster() && strings.Contains(p.title+" ", " -c "+conf+" ")
 }
 
-// program is the path by which a master was started.
+// binaryPath returns the path with which a master was started.
 func (p process) program() string {
 	path, _, _ := strings.Cut(strings.TrimPrefix(p.title, masterTitle), " ")
 	return path
 }
 
-// signal sends sig, unless p is gone: then the error is os.ErrProcessDone.
+// signal sends sig to p. If p has exited, the error wraps os.ErrProcessDone.
 func (p process) signal(sig unix.Signal) error {
 	if !p.alive() {
 		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), p.pid, os.ErrProcessDone)
@@ -91,8 +92,8 @@ func (p process) signal(sig unix.Signal) error {
 	return nil
 }
 
-// kill ends a master and leaves its workers serving. A graceful stop would end them, too, and would remove the sockets of the next master,
-// which have the same paths.
+// kill sends SIGKILL to a master and waits for it to exit. Its workers keep serving. A graceful stop would stop the workers too, and
+// would delete the Unix socket files, which the next master uses under the same paths.
 func (p process) kill(ctx context.Context, maxWait time.Duration) error {
 	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
@@ -105,21 +106,22 @@ func (p process) kill(ctx context.Context, maxWait time.Duration) error {
 	return nil
 }
 
-// wait returns nil when p has ended (a zombie has ended), or ctx's error.
+// wait blocks until p has exited or become a zombie, or until ctx ends.
 func (p process) wait(ctx context.Context) error {
 	fd, err := unix.PidfdOpen(p.pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return p.waitPolling(ctx) // a kernel before 5.10, or p is gone
 	}
 	f := os.NewFile(uintptr(fd), "pidfd")
-	defer func() { _ = f.Close() }() // nothing was written
-	if !p.alive() {                  // else the descriptor might be that of a later process
+	defer func() { _ = f.Close() }()
+	if !p.alive() { // if p has exited, the pidfd may refer to a new process with the same PID
 		return nil
 	}
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return p.waitPolling(ctx)
 	}
+	// A pidfd becomes readable when its process exits. On cancellation, a deadline in the past interrupts the read.
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	err = conn.Read(func(fd uintptr) bool {
@@ -139,7 +141,7 @@ func (p process) waitPolling(ctx context.Context) error {
 	return poll(ctx, 100*time.Millisecond, func() bool { return !p.alive() })
 }
 
-// poll asks done at once and then every period, until it says yes or ctx ends.
+// poll calls done immediately and then every period, until done returns true or ctx ends.
 func poll(ctx context.Context, period time.Duration, done func() bool) error {
 	t := time.NewTicker(period)
 	defer t.Stop()
@@ -153,8 +155,8 @@ func poll(ctx context.Context, period time.Duration, done func() bool) error {
 	return nil
 }
 
-// holders are the nginx processes that have the listening unix socket at path open. Reading other
-// users' descriptors needs privileges: without them those processes are not seen.
+// socketHolders returns the nginx processes that have the listening Unix socket at path open.
+// Without privileges, it does not find the processes of other users.
 func holders(path string) ([]process, error) {
 	inodes, err := hostprocess.UnixListeners(path)
 	if err != nil || len(inodes) == 0 {

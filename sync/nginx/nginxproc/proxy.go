@@ -1,6 +1,8 @@
-// Package nginxproc keeps the local nginx running the configuration that it is given. It finds the binary with its modules, writes and checks
-// nginx.conf, starts or reloads the master, and waits until a worker reports the new generation. If that fails, it restores the last good
-// file. In managed mode it also restarts and stops the master; in external mode systemd does. It does not interpret the configuration.
+// Package nginxproc manages the local nginx processes. It finds the binary and its modules, writes and tests nginx.conf, and starts or
+// reloads the master. It then waits until a worker reports the new configuration's ID, the "generation", on the control socket.
+// If that fails, it restores the last good nginx.conf. The package does not interpret the configuration.
+//
+// In managed mode, this package also restarts and stops nginx. In external mode, systemd does.
 package nginxproc
 
 import (
@@ -26,7 +28,7 @@ import (
 // Mode says who starts nginx.
 type Mode string
 
-// The modes.
+// These are the values of Mode.
 const (
 	// External means that a service manager starts nginx, and we only reload it. It is the zero value.
 	External Mode = ""
@@ -37,56 +39,57 @@ const (
 // StopMode says what happens to a managed nginx when Run ends.
 type StopMode string
 
-// The stop modes.
+// These are the values of StopMode.
 const (
 	// KeepRunning leaves nginx serving; the next daemon adopts it. The zero value.
 	KeepRunning StopMode = ""
-	// StopWithDaemon ends it gracefully and removes what it left in the runtime directory.
+	// StopWithDaemon stops nginx gracefully, and removes its leftover files from the runtime directory.
 	StopWithDaemon StopMode = "stop"
 )
 
-// Config says which nginx is kept and where its files lie. Paths are absolute.
+// Config says which nginx to run and where its files are. All paths are absolute.
 type Config struct {
 	Mode Mode
 	Stop StopMode
-	// Binary is nginx (Installation.Binary).
+	// Binary is the path of nginx.
 	Binary string
-	// Prefix is nginx's -p, a folder that exists.
+	// Prefix is the folder for nginx's -p option. It must exist.
 	Prefix string
-	// Conf is the configuration file. Conf+".last" lies beside it.
+	// Conf is the path of nginx.conf. The last good version is kept as Conf+".last".
 	Conf string
-	// Candidate is the path of a configuration while nginx checks it; "" means Conf+".new". Each process needs its own.
+	// Candidate is the path at which a new configuration is tested; "" means Conf+".new". Each process needs a different path.
 	Candidate string
-	// FilesDir is the folder of Conf.Files, which belongs to the Proxy alone; "" when no configuration has any.
+	// FilesDir is the folder for files that nginx.conf refers to, such as certificates. The Proxy deletes all other files in it.
+	// It may be "" if there are no such files.
 	FilesDir string
-	// Sockets are the unix sockets that the configuration makes, the control socket first.
+	// Sockets are the Unix sockets on which nginx listens. The first is the control socket, on which the Lua code serves the daemon.
 	Sockets []string
-	// ErrorLog is the configuration's error log, for the reason when a reload fails; "" when it is
-	// standard error.
+	// ErrorLog is nginx's error log, which is read to explain a failed reload. It is "" if nginx logs to standard error.
 	ErrorLog string
 	// Output gets standard output and error of a managed nginx; it is appended to. Required in
 	// managed mode.
 	Output string
-	// LogDir is the folder in which a test of a configuration creates missing log files for an nginx of another user; it may be "".
+	// LogDir is the folder of nginx's logs, or "". Log files that nginx -t creates there are made writable for nginx's user.
 	LogDir string
 	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s. A busy nginx gets more: see pollMaster.
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
-	// PIDFile is passed on nginx's command line, or "" if the configuration names the file. The command line lets a user who may not write
-	// that file check a configuration anyway.
+	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. Using the command line lets nginx -t
+	// use another PID file, so that users without write access to the real file can test a configuration.
 	PIDFile string
-	// ProxyDir is a folder that nginx's user can write, if this process runs as another user; otherwise "". nginx -t then opens nothing in it.
+	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user.
+	// nginx -t then avoids the folder, so that it follows no symlinks planted there.
 	ProxyDir string
 	// BeforeTest runs before each nginx -t, and so before each reload. It may be nil.
 	BeforeTest func() error
 	// ReloadUnit reloads an external nginx of another user, which this process may not signal. See UnitReloader. It may be nil.
 	ReloadUnit func(context.Context) error
-	// Unit is the systemd unit in which nginx runs, or "". Its sockets count as ours.
+	// Unit is the systemd unit in which nginx runs, or "". Sockets of this unit are not reported as port conflicts.
 	Unit string
-	// As is the user that a root process runs nginx as; nil keeps this process's user.
+	// RunAs is the user for running nginx if this process is root; nil keeps this process's user.
 	As *syscall.Credential
-	// Observer reads the control socket; *luapush.Client does.
+	// Observer queries the control socket. It is normally a *luapush.Client.
 	Observer Observer
 	// Log may be nil.
 	Log *slog.Logger
@@ -100,28 +103,28 @@ type Observer interface {
 // ErrNotRunning reports that the configuration was written, but no nginx runs in external mode.
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
-// ErrSocketGone reports that nginx runs and its control socket was removed, in external mode. No reload
-// brings it back: nginx keeps the listeners that it has.
+// ErrSocketGone means that the file of the control socket was deleted while an external nginx is running.
+// Only a restart recreates the file, because a reload reuses the existing sockets.
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
 // Proxy is the local nginx. Its methods are safe for concurrent use; Apply, Test, Resume and a
 // restart by Run happen one after the other.
 type Proxy struct {
 	cfg     Config
-	changed chan struct{} // capacity 1: master came or went
-	wake    chan struct{} // capacity 1: there is a new master to watch
+	changed chan struct{} // capacity 1; signals that a master has started or exited
+	wake    chan struct{} // capacity 1; tells Run that there is a new master to watch
 
 	condition atomic.Pointer[Condition] // atomic, so that readers never wait for a reload
 
-	// udpHolders caches the holders by inode, because finding one reads the descriptors of all processes. Only UDPInUse uses it.
+	// udpHolders caches the owners of UDP sockets by inode, for UDPInUse. Finding an owner reads the descriptors of all processes.
 	udpHolders map[uint32]*Holder
 
-	mu               sync.Mutex // guards the master and the files
-	master           process    // zero when none is known
-	child            *os.Process
-	oldMasters       []*os.Process      // children of ours that handed over and have not ended yet
-	unwatch          context.CancelFunc // makes Run watch another master; nil before the first
-	known            Condition          // the next value of condition
+	mu               sync.Mutex         // guards the master and the files
+	master           process            // zero when none is known
+	child            *os.Process        // the master, if this process started it
+	oldMasters       []*os.Process      // child processes that an upgrade has replaced and that are not yet reaped
+	unwatch          context.CancelFunc // interrupts Run's wait for the current master; nil until Run starts
+	known            Condition          // working copy that publishCondition stores in condition
 	leftoversRemoved bool               // the leftovers of a killed process were removed
 }
 
@@ -147,7 +150,7 @@ func New(cfg Config) *Proxy {
 // Changed receives when a master was found dead, or was started or adopted.
 func (p *Proxy) Changed() <-chan struct{} { return p.changed }
 
-// Condition is what is known of the process.
+// Condition is the state of the nginx master process.
 type Condition struct {
 	// MasterPID is 0 when none is known.
 	MasterPID int
@@ -171,7 +174,8 @@ func (p *Proxy) publish() {
 	p.condition.Store(&c)
 }
 
-// Adopt takes over a running proxy whose control socket exists. It starts none. The first call removes the leftovers of a killed process.
+// Adopt takes over an nginx that is already running, and reports whether there is such an nginx with a control socket.
+// It never starts nginx. The first call also removes temporary files that a killed daemon has left.
 func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,8 +183,8 @@ func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	return p.find(ctx) && !p.socketRemoved()
 }
 
-// Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master. running reports
-// whether there is a usable one afterwards.
+// Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master.
+// It reports whether a usable master runs afterwards.
 func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -203,12 +207,13 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	return true, nil
 }
 
-// Apply makes nginx run c. It writes and checks the file, reloads nginx or starts a managed one, and waits until a worker reports
-// c.Generation.
+// Apply makes nginx run c. It writes and tests nginx.conf, reloads nginx (or starts it, in managed mode), and waits until a worker
+// reports c.Generation. The errors are:
+//   - *ConfError if nginx -t rejects c. The previous configuration stays in place.
+//   - *ReloadError if c passes the test but nginx fails to run it. The previous configuration is restored.
+//   - ErrNotRunning or ErrSocketGone. c stays on disk for the next start.
 //
-// The error is a *ConfError if nginx does not accept c, and a *ReloadError if it did not come up. The previous configuration is then in place
-// again. After ErrNotRunning and ErrSocketGone, c stays on disk for the next start. ErrNotRunning is wrapped in a *ReloadError if other
-// programs hold the addresses.
+// ErrNotRunning is wrapped in a *ReloadError if other programs occupy nginx's addresses.
 func (p *Proxy) Apply(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -262,7 +267,7 @@ func (p *Proxy) Reload(ctx context.Context) error {
 	return p.hangUp(ctx)
 }
 
-// notRunning returns ErrNotRunning, with the addresses that other programs hold, because those keep nginx from starting.
+// notRunningError returns ErrNotRunning. If other programs occupy c's addresses and so keep nginx from starting, the error lists them.
 func (p *Proxy) notRunning(c Conf) error {
 	if held := p.occupied(addresses(c.Text)); len(held) > 0 {
 		return &ReloadError{Doing: "start", Taken: held, Cause: ErrNotRunning}
@@ -286,7 +291,7 @@ func (p *Proxy) fallBack(ctx context.Context) error {
 	return nil
 }
 
-// find makes sure that p.master is the living master of our configuration.
+// findMaster reports whether nginx is running. If p.master is unknown or has exited, it searches for a master and adopts it.
 func (p *Proxy) find(ctx context.Context) bool {
 	if p.master.pid != 0 && p.master.alive() {
 		return true
@@ -307,8 +312,8 @@ func (p *Proxy) find(ctx context.Context) bool {
 	return true
 }
 
-// usable finds the master, and reports whether its control socket exists. A managed master without one is killed, and its workers serve until
-// the next master has their listeners.
+// findUsableMaster reports whether a master is running and has its control socket. In managed mode, it kills a master whose socket
+// file was deleted. That master's workers keep serving until the next master has inherited their listeners.
 func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	if !p.find(ctx) {
 		return false, nil
@@ -328,7 +333,8 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// socketRemoved reports that a process listens on the control socket, but its file was removed. A master that shuts down has closed the socket, too.
+// socketRemoved reports whether the control socket's file was deleted while a process still listens on the socket.
+// It returns false during a normal shutdown, because nginx then also closes the socket.
 func (p *Proxy) socketRemoved() bool {
 	if !removed(p.cfg.Sockets[0]) {
 		return false
@@ -342,7 +348,8 @@ func removed(path string) bool {
 	return errors.Is(err, os.ErrNotExist)
 }
 
-// byState asks the control socket for the master's PID. An orphaned worker answers, too, but then that process is gone or not ours.
+// masterByReportedPID asks the control socket for the master's PID. It verifies the process, because a worker keeps reporting the PID
+// after its master has died.
 func (p *Proxy) byState(ctx context.Context) (process, bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -354,7 +361,7 @@ func (p *Proxy) byState(ctx context.Context) (process, bool) {
 	return m, ok && p.ours(m)
 }
 
-// bySocket finds the master by the control socket that it holds, for one whose Lua does not answer.
+// masterByOpenSocket searches /proc for the master that has the control socket open. That works even if the Lua code does not respond.
 func (p *Proxy) bySocket() (process, bool) {
 	hs, err := holders(p.cfg.Sockets[0])
 	if err != nil {
@@ -362,7 +369,7 @@ func (p *Proxy) bySocket() (process, bool) {
 		return process{}, false
 	}
 	for _, h := range hs {
-		// During an upgrade, take the old master.
+		// During a binary upgrade there are two masters. Choose the old master, which is the parent.
 		if parent, ok := inspect(h.parent); p.ours(h) && (!ok || !p.ours(parent)) {
 			return h, true
 		}
@@ -374,9 +381,10 @@ func (p *Proxy) ours(m process) bool {
 	if p.cfg.Mode == Managed {
 		return m.runs(p.cfg.Conf)
 	}
-	return m.isMaster() // its unit may name the configuration without -c
+	return m.isMaster() // the systemd unit may start nginx without -c
 }
 
+// setMaster records the current master, and makes Run watch it. child is nil unless the master is a child of this process.
 func (p *Proxy) watch(m process, child *os.Process) {
 	p.master = m
 	p.child = child
@@ -386,7 +394,7 @@ func (p *Proxy) watch(m process, child *os.Process) {
 	wakeup.Send(p.changed)
 }
 
-// forget drops a dead master, and reaps it when it was our child.
+// forgetMaster clears the record of a master that has exited, and reaps it if it was a child of this process.
 func (p *Proxy) forget() {
 	if p.child != nil {
 		_, _ = p.child.Wait() // its error log says how it ended
@@ -396,8 +404,8 @@ func (p *Proxy) forget() {
 	p.publish()
 }
 
-// Run watches the master until ctx ends. In managed mode it restarts a master that died, and ends stray processes. At the end it stops the
-// master or leaves it running, as Config.Stop says.
+// Run watches the master until ctx ends. In managed mode it restarts a master that has died, and stops leftover nginx processes.
+// When ctx ends, it stops nginx or leaves it running, depending on Config.Stop.
 func (p *Proxy) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		m, watching, cancel := p.watched(ctx)
@@ -422,7 +430,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	return p.end(context.WithoutCancel(ctx))
 }
 
-// watched gives the master to watch, and a context that ends when there is another one.
+// beginWatch returns the current master, and a context that is cancelled when an upgrade replaces that master.
 func (p *Proxy) watched(ctx context.Context) (process, context.Context, context.CancelFunc) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -440,13 +448,13 @@ func (p *Proxy) noteExit(m process) {
 	wakeup.Send(p.changed)
 }
 
-// The back-off of restarts.
+// These are the bounds of the backoff between restarts. maxRestartDelay also limits the wait for a killed master.
 const (
 	firstRestart = 50 * time.Millisecond
 	lastRestart  = 10 * time.Second
 )
 
-// restart starts the master until it runs. The first attempt is immediate, because nothing serves meanwhile.
+// restart tries to start a new master until it succeeds. The first attempt is immediate, to keep an outage short.
 func (p *Proxy) restart(ctx context.Context) {
 	backoff := retry.Backoff{Initial: firstRestart, Max: lastRestart}
 	for wait := backoff.Initial; ; wait = backoff.Next(wait) {
@@ -465,7 +473,7 @@ func (p *Proxy) startAgain(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.find(ctx) {
-		return nil // Apply was faster, or it was one of two masters
+		return nil // Apply has already started a master, or the other master of an upgrade still runs
 	}
 	p.known.Restarts++
 	err := p.start(ctx, "")
@@ -490,16 +498,16 @@ func (p *Proxy) files() []string {
 	return append([]string{p.candidate(), p.lastGood()}, p.cfg.Sockets...)
 }
 
-// arguments are those of every run. Without -e, OpenResty begins with an alert that it cannot open logs/error.log.
+// arguments returns nginx's command-line arguments. Without -e, OpenResty logs an alert that it cannot open logs/error.log.
 func (p *Proxy) arguments(conf string, more ...string) []string {
 	return append([]string{"-e", "stderr", "-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, more...)
 }
 
-// pidArgument names a PID file to an nginx whose configuration names none. (A second "pid" is refused.)
+// pidArgument returns the arguments that set the PID file. nginx rejects them if nginx.conf also has a pid directive.
 func pidArgument(path string) []string { return []string{"-g", `pid "` + path + `";`} }
 
-// runAs puts nginx into a session of its own, so that it outlives this process and cannot write to our terminal's input. If it runs as another
-// user, it gets the one capability that it needs for its ports.
+// processAttributes makes nginx run in its own session, so that it outlives this process and cannot inject input into our terminal.
+// If user is set, nginx runs as that user, with the capability to bind ports below 1024.
 func runAs(user *syscall.Credential) *syscall.SysProcAttr {
 	attributes := &syscall.SysProcAttr{Setsid: true, Credential: user}
 	if user != nil {

@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// CheckUpgradable returns ErrNotRunning if there is no master, and another error if the master was started from another path.
+// CheckUpgradable checks whether the running nginx can be upgraded in place. It returns ErrNotRunning if there is no master, and
+// another error if the master was not started from the configured binary.
 func (p *Proxy) CheckUpgradable() error {
 	if _, found := p.masterByPIDFile(); !found && p.Condition().MasterPID == 0 {
 		return ErrNotRunning
@@ -13,8 +14,9 @@ func (p *Proxy) CheckUpgradable() error {
 	return p.checkBinary()
 }
 
-// replaceManaged is Upgrade for a managed nginx, which ignores USR2 because it is a child of this process. The new master gets copies of
-// the listening sockets instead. The old master is ended only when the new one has a worker.
+// replaceManaged upgrades the binary of a managed nginx, which is an nginx that this process has started as its child.
+// Such an nginx ignores the usual upgrade signal, USR2. So replaceManaged starts a new master with copies of the listening sockets,
+// and stops the old master only when the new master has a worker.
 func (p *Proxy) replaceManaged(ctx context.Context) error {
 	if !p.find(ctx) {
 		return ErrNotRunning
@@ -25,7 +27,7 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	if err := inherited.takeFrom(p.master, map[string]bool{}); err != nil {
 		return fmt.Errorf("pass the listening sockets to the new nginx: %w", err)
 	}
-	// If the daemon is stopped now, it finishes the switch first. Giving up after the old workers have left would end all service.
+	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage.
 	if err := p.startWith(context.WithoutCancel(ctx), "", inherited); err != nil {
 		return err
 	}
@@ -35,8 +37,9 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	return nil
 }
 
-// endPreviousMaster ends the master that an earlier upgrade has left behind, for example because of an open WebSocket. That master is the
-// parent of the current one, and nginx ignores USR2 while its parent lives. The old workers keep their connections, and exit by themselves.
+// killPreviousMaster kills a master that is left from an earlier upgrade, for example because of an open WebSocket.
+// That master is the parent of the current master, and nginx ignores USR2 while its parent lives. The old workers keep their
+// connections, and exit by themselves.
 func (p *Proxy) endPreviousMaster(ctx context.Context, current process) error {
 	parent, ok := inspectMaster(current.parent)
 	if !ok || !parent.runs(p.cfg.Conf) {

@@ -19,15 +19,15 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// ReloadError reports that nginx accepted a configuration in nginx -t and yet no worker reported it.
+// ReloadError means that a configuration passed nginx -t, but that no worker came up with it.
 type ReloadError struct {
-	// Doing is "start" or "reload".
+	// Operation is "start", "reload" or "upgrade".
 	Doing string
-	// Tail is what nginx wrote into its error log meanwhile.
+	// LogTail has the last lines that nginx logged during the operation.
 	Tail string
-	// Taken are the addresses that nginx could not listen on because another process does.
+	// Taken lists the addresses that nginx could not bind because other processes use them.
 	Taken []Taken
-	// Cause is the deadline, or how the process ended.
+	// Cause is the underlying error, such as a timeout or the exit of the master.
 	Cause error
 }
 
@@ -47,25 +47,25 @@ func (e *ReloadError) Error() string {
 	return s
 }
 
-// Unwrap gives Cause.
+// Unwrap returns Cause.
 func (e *ReloadError) Unwrap() error { return e.Cause }
 
-// failed makes the error of a start or reload from what nginx wrote meanwhile, and from who listens now.
+// newReloadError describes a failed operation, with nginx's recent log lines and any port conflicts.
 func (p *Proxy) failed(doing string, logs *logTails, cause error) *ReloadError {
 	tail := logs.text()
 	e := &ReloadError{Doing: doing, Tail: tail, Taken: p.occupied(logs.binds), Cause: cause}
 	for _, address := range taken(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t Taken) bool { return t.Address == address }) {
-			e.Taken = append(e.Taken, Taken{Address: address}) // its holder has gone meanwhile
+			e.Taken = append(e.Taken, Taken{Address: address}) // the conflicting process has since released the address
 		}
 	}
 	return e
 }
 
-// bindFailed is what nginx writes for an address in use (EADDRINUSE), once for each of five tries.
+// bindFailed matches nginx's log message for EADDRINUSE (98). nginx logs it for each of its five attempts.
 var bindFailed = regexp.MustCompile(`bind\(\) to (\S+) failed \(98: `)
 
-// taken lists those addresses, each once.
+// parseBindFailures returns the distinct addresses that the log reports as in use.
 func taken(log string) []string {
 	var all []string
 	for _, m := range bindFailed.FindAllStringSubmatch(log, -1) {
@@ -81,7 +81,8 @@ var (
 	errGaveUp = errors.New("nginx gave up the new configuration")
 )
 
-// reload signals the master and waits for the generation. binds are the addresses that it did not listen on before.
+// reload reloads nginx, and waits until a worker reports the generation, which is the ID of the new configuration.
+// binds lists the listen addresses that the new configuration adds.
 func (p *Proxy) reload(ctx context.Context, generation string, binds []endpoint) error {
 	logs := p.openTails(binds)
 	if err := p.hangUp(ctx); err != nil {
@@ -93,7 +94,7 @@ func (p *Proxy) reload(ctx context.Context, generation string, binds []endpoint)
 	return nil
 }
 
-// hangUp makes the master reload. It tries the signal first, which needs no help from systemd.
+// triggerReload sends SIGHUP to the master. If this user may not signal the master, it asks systemd to reload the unit.
 func (p *Proxy) hangUp(ctx context.Context) error {
 	err := p.signalReload(p.master)
 	if p.cfg.ReloadUnit == nil || !errors.Is(err, os.ErrPermission) {
@@ -102,7 +103,7 @@ func (p *Proxy) hangUp(ctx context.Context) error {
 	return p.cfg.ReloadUnit(ctx)
 }
 
-// reported reports whether a worker runs the generation; with "", whether any worker runs.
+// hasWorkerOf reports whether a worker runs the given generation. An empty generation matches any worker.
 func reported(s luapush.State, generation string) bool {
 	for _, w := range s.Workers {
 		if generation == "" || w.Generation == generation {
@@ -112,8 +113,10 @@ func reported(s luapush.State, generation string) bool {
 	return false
 }
 
-// start starts a master and waits until a worker reports. The workers of a dead master serve until the new ones have their listeners, or are
-// ended first if those cannot be inherited.
+// start starts a master and waits until a worker reports the generation.
+//
+// The workers of a dead master ("orphans") may still be running. The new master inherits their listening sockets, and they serve until
+// the new workers are ready. If the sockets cannot be inherited, the orphans are stopped first.
 func (p *Proxy) start(ctx context.Context, generation string) error {
 	inherited := p.inherit()
 	defer inherited.close()
@@ -130,7 +133,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited list
 	if err != nil {
 		return fmt.Errorf("open the output of nginx: %w", err)
 	}
-	defer func() { _ = out.Close() }() // the child has its own
+	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
 	logs := p.openTails(p.binds())
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...) //nolint:gosec // the administrator's own binary
 	cmd.Env = append(environment(), inherited.environment()...)
@@ -141,7 +144,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited list
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start nginx: %w", err)
 	}
-	inherited.close() // otherwise connections would queue here if all workers ended
+	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
 	m, ok := inspect(pid)
 	if !ok {
@@ -162,28 +165,28 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited list
 	return nil
 }
 
-// discard ends a master that did not come up, with its workers. If the master has died by itself, its workers may already serve, and are left
-// as orphans.
+// abortStart terminates a master that failed to come up, together with its workers. If the master has already died, its workers are
+// left running, because they may be serving requests.
 func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error {
 	if !m.alive() {
-		_, _ = child.Wait() // why it failed is reported by its error log
+		_, _ = child.Wait() // the error log has the cause
 		return nil
 	}
-	// Its process group holds only its workers, because it has a session of its own.
+	// Signal the whole process group. It contains only nginx's processes, because the master has its own session.
 	err := unix.Kill(-m.pid, unix.SIGTERM)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if m.wait(ctx) != nil {
 		err = errors.Join(err, unix.Kill(-m.pid, unix.SIGKILL))
 	}
-	_, _ = child.Wait() // why it failed is reported by its error log
+	_, _ = child.Wait() // the error log has the cause
 	if errors.Is(err, unix.ESRCH) {
 		err = nil
 	}
 	return err
 }
 
-// bindTimeout is longer than nginx tries to listen: five times, with half a second between
+// bindTimeout is the delay before checking for port conflicts. By then, nginx has made its five attempts to bind, half a second apart
 // (ngx_open_listening_sockets).
 const bindTimeout = 3 * time.Second
 
@@ -197,7 +200,7 @@ func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.Sta
 			broken = errExited
 			return true
 		}
-		// No worker may be left to answer.
+		// Use a short timeout, because there may be no worker to respond.
 		asking, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		s, err := p.cfg.Observer.State(asking)
@@ -220,12 +223,12 @@ func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.Sta
 	return errors.Join(broken, err)
 }
 
-// gaveUp recognizes the two ways in which nginx drops a configuration that passed nginx -t. That saves waiting for the deadline.
+// hasFatalError reports whether the log shows that nginx has given up on a configuration, so that waiting longer is pointless.
 func gaveUp(log string) bool {
 	return strings.Contains(log, "[emerg]") || strings.Contains(log, "init_by_lua error")
 }
 
-// clear ends orphans and removes dead sockets: both would keep a new master from starting.
+// cleanUpBeforeStart stops orphaned workers and removes stale socket files. Both would keep a new master from starting.
 func (p *Proxy) clear(ctx context.Context) error {
 	if err := p.endOrphans(ctx); err != nil {
 		return err
@@ -238,7 +241,7 @@ func (p *Proxy) clear(ctx context.Context) error {
 	return nil
 }
 
-// removeDeadSocket removes a socket that nobody listens on. A live one is an error, because another proxy runs there.
+// removeDeadSocket removes a socket file on which no process listens. It returns an error if the socket is in use.
 func removeDeadSocket(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -275,7 +278,7 @@ func (p *Proxy) stop(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// stopMaster ends the known master, whatever it takes.
+// stopMaster stops the master, escalating from a graceful shutdown to SIGKILL.
 func (p *Proxy) stopMaster(ctx context.Context) error {
 	var errs []error
 	for _, step := range []struct {
@@ -297,15 +300,16 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// logTails reads what is added to nginx's logs from a moment on.
+// logTails reads the lines that nginx has appended to its logs since openTails was called.
 type logTails struct {
 	paths   []string
 	offsets []int64
-	// binds are the addresses that nginx is about to bind. In external mode no log says which one failed.
+	// binds lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
+	// read if systemd runs nginx.
 	binds []endpoint
 }
 
-// binds are the addresses of the configuration on disk.
+// configuredAddresses returns the listen addresses of the nginx.conf on disk.
 func (p *Proxy) binds() []endpoint {
 	text, err := os.ReadFile(p.cfg.Conf)
 	if err != nil {
@@ -330,7 +334,7 @@ func (p *Proxy) openTails(binds []endpoint) *logTails {
 	return t
 }
 
-// text gives the last lines of what was added, on one line. A log that cannot be read adds nothing.
+// text returns the new lines, joined by " | ". It reads at most the last 2 KiB of each log, and skips unreadable logs.
 func (t *logTails) text() string {
 	const most = 2048
 	var all []string
@@ -347,7 +351,7 @@ func (t *logTails) text() string {
 				all = append(all, strings.Split(strings.TrimSpace(string(b)), "\n")...)
 			}
 		}
-		_ = f.Close() // only read from
+		_ = f.Close()
 	}
 	return strings.Join(all, " | ")
 }

@@ -16,16 +16,17 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Stray processes are left when a master or a daemon dies. So the search for them is frequent after a change of master, and then rare.
+// A stray is an nginx process that is left over after a master or the daemon has died: either an orphan (a worker without a master) or
+// a second master. Strays are most likely right after the master has changed, so the interval between searches starts short and grows.
 const (
 	firstSweep = 100 * time.Millisecond
 	lastSweep  = time.Minute
 )
 
-// supervise returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
+// supervise waits until the master exits or ctx ends. In managed mode, where the daemon runs nginx, it stops strays meanwhile.
 func (p *Proxy) supervise(ctx context.Context, m process) error {
 	if p.cfg.Mode != Managed {
-		return m.wait(ctx) // Launch ends orphans at the next start of the unit
+		return m.wait(ctx) // systemd runs nginx, and Launch stops orphans at the unit's next start
 	}
 	backoff := retry.Backoff{Initial: firstSweep, Max: lastSweep}
 	for period := backoff.Initial; ; period = backoff.Next(period) {
@@ -41,20 +42,20 @@ func (p *Proxy) supervise(ctx context.Context, m process) error {
 	}
 }
 
-// endStrays ends the workers of a dead master, and a second master. They would take requests but miss pushes. A daemon leaves them behind if
-// it dies while it replaces a master.
+// stopStrays stops orphans and any second master. They would accept requests, but miss the route updates that the daemon pushes.
+// They are left behind if the daemon dies while it replaces a master.
 func (p *Proxy) endStrays(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.master.pid == 0 || !accepts(p.master) {
-		return nil // strays are better than no service
+		return nil // the strays may be the only processes that serve requests
 	}
 	all, err := holders(p.cfg.Sockets[0])
 	if err != nil {
 		return err
 	}
 	for _, m := range all {
-		// Parent and child are the two masters of an upgrade: see HandOver.
+		// Spare the current master's parent or child, which is the other master of a binary upgrade (see HandOver).
 		if !p.ours(m) || m.same(p.master) || m.pid == p.master.parent || m.parent == p.master.pid {
 			continue
 		}
@@ -64,12 +65,13 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 		}
 	}
 	lost, err := p.findOrphans()
-	// Our master may be dying just now, and its workers must go on serving. It loses its title before it loses its children.
+	// If the current master is dying right now, its workers must keep serving. They already look like orphans, because a dying process
+	// loses its title before its children are reparented.
 	lost = slices.DeleteFunc(lost, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(lost) == 0 || !accepts(p.master) {
 		return err
 	}
-	defer wakeup.Send(p.changed) // they may have taken a push
+	defer wakeup.Send(p.changed) // a push may have gone to the orphans instead of the current master
 	return p.endOrphansIf(ctx, func(o process) bool { return among(lost, o) })
 }
 
@@ -82,12 +84,12 @@ func (p *Proxy) findOrphans() ([]process, error) {
 	}), err
 }
 
-// endOrphans ends the workers of a dead master: first gracefully, then by force.
+// stopOrphans stops all orphans.
 func (p *Proxy) endOrphans(ctx context.Context) error {
 	return p.endOrphansIf(ctx, func(process) bool { return true })
 }
 
-// endOrphansIf ends the orphans that match.
+// stopOrphansIf stops the matching orphans: first gracefully, then by force.
 func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) error {
 	p.endLostCacheManagers()
 	left := func() ([]process, error) {
@@ -125,10 +127,10 @@ func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) erro
 	return err
 }
 
-// endLostCacheManagers ends the processes with which a dead master managed the response cache. They would run for ever, and delete files of
-// the next one. They hold no sockets, so they are recognised by their working directory.
+// stopOrphanedCacheManagers stops the cache manager and loader processes of a dead master. They would run forever, and delete cache
+// files of the next master. They hold no sockets, so they are recognised by their working directory.
 func (p *Proxy) endLostCacheManagers() {
-	ours, _ := os.Stat(p.cfg.Prefix) // without it, or without /proc, none is recognised
+	ours, _ := os.Stat(p.cfg.Prefix) // if this call or the next fails, no process matches
 	all, _ := hostprocess.Host.All()
 	for _, candidate := range all {
 		if title, _ := candidate.CommandLine(); !strings.HasPrefix(title, cacheTitle) {

@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asidePrefix begins the names of folders that were moved aside.
+// swapPrefix is the name prefix of the scratch folders that replaceFolder creates.
 const asidePrefix = ".aside-"
 
-// OwnFolder creates dir, and makes each folder in it belong to this user, who runs nginx. It returns the names of those that had another
-// owner. nginx may be running.
+// EnsureOwnedFolders creates dir, the parent of nginx's temporary folders. It replaces each subfolder that belongs to another user,
+// and returns their names. Call it as nginx's user. It is safe while nginx is running.
 //
-// nginx -t creates the temporary folders for the user who runs it, or for "nobody" under root. Workers could then not write to them, and each
-// request with a body larger than its buffer would get 500.
+// The wrong owner comes from nginx -t, which creates the temporary folders for the calling user, or for "nobody" under root.
+// The workers could not write to them, so each request with a body larger than the buffer would get 500.
 func OwnFolder(dir string) (repaired []string, err error) {
 	if err := os.MkdirAll(dir, 0o770); err != nil { //nolint:gosec // the daemon's nginx -t makes folders in it
 		return nil, fmt.Errorf("make the folder of temporary files: %w", err)
@@ -52,14 +52,14 @@ func Foreign(dir string, uid int) ([]string, error) {
 	return names, nil
 }
 
-// replaceFolder replaces a folder of another user by an empty one of this user, with the mode that nginx gives it.
+// replaceFolder replaces another user's folder with an empty folder of the current user. Its mode is 0700, as if nginx had created it.
 func replaceFolder(dir, name string) error {
 	fresh, err := os.MkdirTemp(dir, asidePrefix)
 	if err != nil {
 		return fmt.Errorf("make a folder for temporary files: %w", err)
 	}
 	path := filepath.Join(dir, name)
-	// Swap atomically, because nginx may be running. A few file systems cannot do that.
+	// Swap the folders atomically, because nginx may be running. Fall back to two renames if the file system cannot do that.
 	err = unix.Renameat2(unix.AT_FDCWD, fresh, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
 	if errors.Is(err, unix.EINVAL) {
 		old := fresh + "-old"
@@ -71,6 +71,7 @@ func replaceFolder(dir, name string) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("replace %s, which belongs to another user: %w", path, err), os.Remove(fresh))
 	}
-	_ = os.RemoveAll(fresh) // another user's files may stay; they do no harm, and go with the next boot
+	// The scratch path now has the old folder. Files that this user may not delete are harmless, and disappear at the next boot.
+	_ = os.RemoveAll(fresh)
 	return nil
 }

@@ -17,11 +17,11 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// This file serves the commands of a unit of systemd that runs nginx (docs/internals/proxy-unit.md): each is a short-lived
-// process of nginx's user, or of root, and nginx detaches itself ("daemon on"). They need Config.PIDFile.
+// This file implements the start, reload, stop and upgrade commands of nginx's systemd unit (docs/internals/proxy-unit.md).
+// Each command is a short-lived process that runs as nginx's user or as root. nginx daemonizes ("daemon on"), so the commands need
+// Config.PIDFile to find it.
 
-// Install writes c as the configuration, once nginx has checked it, and reloads nothing. The error is a
-// *ConfError when nginx does not accept c; then nothing has changed.
+// Install tests c and writes it to nginx.conf, without a reload. If nginx rejects c, it returns a *ConfError and keeps the old file.
 func (p *Proxy) Install(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -31,8 +31,7 @@ func (p *Proxy) Install(ctx context.Context, c Conf) error {
 	return p.install()
 }
 
-// Check has nginx check the configuration that lies on disk. The error is a *ConfError when it does not accept
-// it, and wraps os.ErrNotExist when there is none.
+// Check tests the nginx.conf on disk. It returns a *ConfError if nginx rejects the file, and wraps os.ErrNotExist if the file is missing.
 func (p *Proxy) Check(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -42,8 +41,8 @@ func (p *Proxy) Check(ctx context.Context) error {
 	return p.test(ctx, p.cfg.Conf)
 }
 
-// ClearSockets removes the sockets that nobody listens on. One that is alive stays: workers of a master that
-// died hold it, and the next master takes it over with the other listeners.
+// ClearSockets removes the socket files on which no process listens. A socket may still be in use by the workers of a dead master.
+// It then stays, so that the next master can inherit it.
 func (p *Proxy) ClearSockets(ctx context.Context) error {
 	var errs []error
 	for _, s := range p.cfg.Sockets {
@@ -59,9 +58,9 @@ func (p *Proxy) ClearSockets(ctx context.Context) error {
 // ErrRunning reports that there is a master already.
 var ErrRunning = errors.New("nginx runs already")
 
-// Launch starts a master that detaches itself, and returns once one of its workers reports. Workers whose master
-// is gone go on serving until then, and hand their listeners over. The error wraps ErrRunning when a master
-// lives; it is a *ReloadError when the new one did not come up.
+// Launch starts nginx in the background, and returns once a new worker responds on the control socket. If the workers of a dead master
+// ("orphans") are still running, the new master inherits their listeners, and they serve until it has a worker.
+// The error wraps ErrRunning if a master is already running. It is a *ReloadError if the new master fails to come up.
 func (p *Proxy) Launch(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +82,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err != nil {
 		return p.failed("start", logs, err)
 	}
-	inherited.close() // otherwise connections would queue here if all workers ended
+	inherited.close() // if nginx exited, open copies would make new connections hang
 	m, err := p.awaitLaunch(ctx, child)
 	if err != nil {
 		return p.failed("start", logs, err)
@@ -92,7 +91,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 		return err
 	}
 	if err := p.await(ctx, logs, func(s luapush.State) bool { return s.MasterPID == m.pid && reported(s, "") }, m); err != nil {
-		// systemd does not know this master yet, so it must not keep the ports.
+		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
 		return errors.Join(p.failed("start", logs, err), m.signal(unix.SIGTERM))
 	}
 	p.watch(m, nil)
@@ -108,8 +107,9 @@ func among(list []process, one process) bool {
 	return false
 }
 
-// detach starts nginx so that it outlives this process, with our standard error. nginx does not daemonize when it inherits listeners, and then
-// the child is returned as the master. Otherwise the result is the zero process.
+// startDetached starts nginx so that it outlives this process. nginx logs to this process's standard error.
+// Normally nginx daemonizes, so the master's PID is unknown and the result is the zero process. With inherited listeners, nginx does
+// not daemonize, and the result is the master.
 func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...) //nolint:gosec // the administrator's own binary
@@ -132,7 +132,7 @@ func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, erro
 	return m, nil
 }
 
-// awaitLaunch waits for the master that PIDFile names, and for its first worker. child is that master where it is known.
+// awaitLaunch waits until the master in the PID file has an active worker. child is the result of startDetached.
 func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
 	var m process
 	var died error
@@ -148,7 +148,7 @@ func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error)
 	return m, errors.Join(died, err)
 }
 
-// masterByPIDFile returns the live master that PIDFile names. It ignores a stale file whose PID another program has by now.
+// masterByPIDFile returns the running master that PIDFile names. It returns false if another program has reused the PID.
 func (p *Proxy) masterByPIDFile() (process, bool) {
 	text, err := os.ReadFile(p.cfg.PIDFile)
 	if err != nil {
@@ -162,8 +162,8 @@ func (p *Proxy) masterByPIDFile() (process, bool) {
 	return m, ok && m.runs(p.cfg.Conf)
 }
 
-// checkBinary refuses a running master of another binary than the configured one, as after a change of proxy.binary. It would not understand the
-// configuration, and an upgrade would only start the same binary again.
+// checkBinary returns an error if the running master was not started from the configured binary, for example after proxy.binary has
+// changed. That master would not understand the configuration, and an upgrade would only start its old binary again.
 func (p *Proxy) checkBinary() error {
 	m, ok := p.masterByPIDFile()
 	if !ok || SameProgram(m.program(), p.cfg.Binary) {
@@ -172,8 +172,8 @@ func (p *Proxy) checkBinary() error {
 	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request", m.program(), m.pid, p.cfg.Binary)
 }
 
-// HangUp has the master read the configuration that lies on disk, once nginx has checked it. The error is a
-// *ConfError when it does not accept it, ErrNotRunning when there is no master.
+// CheckAndReload tests the nginx.conf on disk, and then makes the master reload it.
+// It returns a *ConfError if nginx rejects the file, and ErrNotRunning if there is no master.
 func (p *Proxy) HangUp(ctx context.Context) error {
 	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return err
@@ -202,8 +202,8 @@ func (p *Proxy) Quit(ctx context.Context) error {
 	return errors.Join(append(errs, p.endOrphans(ctx))...)
 }
 
-// Abandon ends only the master. Its workers go on serving, and the master that Launch starts next inherits their listeners. Such a restart
-// refuses no connection and cuts no request.
+// KillMaster kills only the master, for a restart without downtime. Its workers keep serving, and the master that Launch starts next
+// inherits their listeners. No connection is refused and no request is interrupted.
 func (p *Proxy) Abandon(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,12 +217,14 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 	return nil
 }
 
-// Upgrade replaces the running master by the binary and modules on disk, without refusing a connection
-// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners and loads the state log. The old one ends with
-// its last connection. Upgrade returns once the new one serves alone, and reports whether the old one still has connections.
+// Upgrade switches the running nginx to the binary and modules on disk, without refusing a connection
+// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state
+// log.
+// The old master exits when its last connection closes. Upgrade returns once only the new master accepts connections.
+// stillDraining reports whether the old master still has open connections.
 //
-// The error is a *ConfError if the new binary does not accept the configuration, a *ReloadError if it did not come up and the old one still
-// serves, and ErrNotRunning if there is no master.
+// The error is a *ConfError if the new binary rejects the configuration, and ErrNotRunning if there is no master.
+// It is a *ReloadError if the new master fails to come up; the old master then keeps serving.
 func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return false, err
@@ -255,11 +257,10 @@ func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	return before.wait(ending) != nil, nil
 }
 
-// lingering is how long Upgrade waits for the end of the old master: with idle connections alone it ends at once.
+// oldMasterExitWait is how long Upgrade waits for the old master to exit. If all its connections are idle, it exits immediately.
 const lingering = time.Second
 
-// successor waits until the new master has a worker that takes requests. It does not ask the control socket, where old workers may still
-// answer.
+// awaitNewMaster waits until the new master has an active worker. It does not use the control socket, where an old worker might respond.
 func (p *Proxy) successor(ctx context.Context, before process) (process, error) {
 	var after process
 	gone := false
@@ -278,7 +279,8 @@ func (p *Proxy) successor(ctx context.Context, before process) (process, error) 
 	return after, err
 }
 
-// completeUpgrade lets the new master serve alone, and ends the old one. If the new one does not answer, the old one resumes.
+// completeUpgrade stops the old workers (WINCH), waits for the new master to respond, and then stops the old master (QUIT).
+// If the new master does not respond, it rolls back: the old master restarts its workers (HUP), and the new master quits.
 func (p *Proxy) completeUpgrade(ctx context.Context, before, after process) error {
 	if err := before.signal(unix.SIGWINCH); err != nil {
 		return err
