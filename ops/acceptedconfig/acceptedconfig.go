@@ -1,5 +1,8 @@
-// Package acceptedconfig decides which configuration a unit or a command uses while headgate.yaml is invalid. For example, after a typo
-// and a reboot, all units start from the copy that the daemon accepted last, so the host keeps serving.
+// Package acceptedconfig decides which configuration a systemd unit or a command uses while headgate.yaml is invalid. For example,
+// after a typo and a reboot, all units start from the copy that the daemon accepted last, so the host keeps serving.
+//
+// Several functions return two errors. refused explains why the file on disk was rejected in favor of a fallback. err means that there
+// is no usable configuration at all.
 package acceptedconfig
 
 import (
@@ -23,12 +26,13 @@ type Loader struct {
 	NamedFile string
 	// Overrides returns the keys that flags such as --set override, or the mistake in such a flag.
 	Overrides func() ([]config.Override, error)
-	// Load loads the configuration file with these overrides, without any fallback.
+	// Load loads the configuration file with these overrides, without any fallback. config.Need says whether the file must name a source
+	// of objects, such as a kubeconfig.
 	Load func(config.Need) (config.Config, error)
 }
 
-// LastAccepted loads the daemon's copy of the configuration that it accepted last. Flags and variables apply to the copy, too.
-// The error is errNeverAccepted if there is no copy that this user may use.
+// LastAccepted loads the daemon's copy of the last accepted configuration. Flags and environment variables apply to the copy too. The
+// error is errNeverAccepted if there is no copy that this user may use.
 func (l Loader) LastAccepted(need config.Need) (config.Config, error) {
 	_, stateDir := l.SalvageFolders()
 	if stateDir == "" || l.NamedFile == os.DevNull {
@@ -42,7 +46,7 @@ func (l Loader) LastAccepted(need config.Need) (config.Config, error) {
 	if _, foreign := account.Owner(stateDir); foreign && os.Geteuid() == 0 {
 		return config.Config{}, errNeverAccepted
 	}
-	overrides, _ := l.Overrides() // SalvageFolders has checked them
+	overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
 	return assemble.Host().Load(accepted, overrides, need)
 }
 
@@ -50,9 +54,10 @@ func (l Loader) LastAccepted(need config.Need) (config.Config, error) {
 // configuration, and the mistake as refused. All units decide in this one function, so they start with the same configuration.
 func (l Loader) ForStart(need config.Need) (c config.Config, refused, err error) {
 	if accepted, err := l.LastAccepted(config.Source); err == nil {
-		// A file that has lost its source, for example because it was emptied, is also invalid for units that read no source.
+		// If the accepted configuration names a source, the file must name one too, even for units that need none. This catches a file that
+		// was emptied by accident.
 		if c, refused = l.Load(config.Source); refused == nil {
-			file, _ := l.Path() // Load has found it
+			file, _ := l.Path() // Load has already ruled out an error.
 			refused = checkSuccessor(file, accepted, c)
 		}
 		if refused != nil {
@@ -73,8 +78,8 @@ func (l Loader) ForStart(need config.Need) (c config.Config, refused, err error)
 	return c, refused, nil
 }
 
-// ForStartOrDefaults is ForStart for the commands that must work even if no configuration was ever accepted. They get the defaults
-// then: an nginx without listeners waits for the daemon.
+// ForStartOrDefaults is like ForStart, but falls back to the defaults if no configuration was ever accepted. nginx then starts without
+// listeners and waits for the daemon.
 func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
 	if c, refused, err = l.ForStart(config.NoSource); err == nil {
 		return c, refused, nil
@@ -101,15 +106,15 @@ func (l Loader) ForClient() (c config.Config, refused, err error) {
 		return c, nil, refused
 	}
 	c = config.Default()
-	// These commands run no program that the configuration names. The copy is still read with the rights of its owner.
+	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
 	_ = account.AsOwner(func() error {
-		overrides, _ := l.Overrides() // SalvageFolders has checked them
+		overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
 		accepted, err := assemble.Host().Load(assemble.AcceptedFile(stateDir), overrides, config.NoSource)
 		if err == nil {
 			c = accepted
 		}
 		return err
-	}, stateDir) // without the copy, the folders are enough to find the process
+	}, stateDir) // Errors are ignored, because the two folders are enough to find the process.
 	c.RuntimeDir = runtimeDir
 	c.StateDir = stateDir
 	return c, refused, nil
@@ -151,7 +156,7 @@ func LogRefused(log *slog.Logger, refused error) {
 	}
 }
 
-// Path is the file that Load reads; "" when the default one does not exist.
+// Path returns the absolute path of the configuration file. It returns "" if --config is not given and the default file does not exist.
 func (l Loader) Path() (string, error) {
 	file := l.NamedFile
 	if file == "" {

@@ -16,8 +16,8 @@ import (
 // PoolsKey is the configuration key of the address pools.
 const PoolsKey = "loadBalancer.pools"
 
-// checkSuccessor finds the mistakes in a valid file that only show on this host, when it replaces the accepted configuration. An
-// example is a misspelt path of the kubeconfig.
+// checkReplacement checks whether a valid configuration can safely replace the last accepted one on this host. It finds mistakes that
+// depend on the host's state, such as a misspelled path to the kubeconfig.
 func checkSuccessor(file string, accepted, next config.Config) error {
 	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
 		return err
@@ -25,7 +25,7 @@ func checkSuccessor(file string, accepted, next config.Config) error {
 	return CheckPools(file, next, func() []ipam.Lease { return StoredLeases(assemble.PathsOf(accepted)) })
 }
 
-// CheckNewPaths refuses a changed path to a file that does not exist, if a unit cannot start without that file.
+// CheckNewPaths returns an error if a path that headgate needs at startup was changed to a file that does not exist.
 func CheckNewPaths(file string, accepted, next config.Config) error {
 	keys := []string{"kubeconfig", "proxy.binary"}
 	if len(next.Gossip.Peers) > 0 {
@@ -43,8 +43,9 @@ func CheckNewPaths(file string, accepted, next config.Config) error {
 	return nil
 }
 
-// CheckPools refuses a configuration that has lost its pools while Services have addresses, as with an older file or template. An
-// empty list says that this is meant.
+// CheckPools rejects a configuration without address pools while LoadBalancer Services still use addresses from them. That can happen
+// when an old file or template is deployed. An explicit empty list confirms the removal. leases returns the current address
+// assignments.
 func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error {
 	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil {
 		return nil
@@ -58,8 +59,8 @@ func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error 
 	return nil
 }
 
-// StoredLeases returns the addresses of Services as the daemon has last stored them.
+// StoredLeases returns the address assignments that the daemon saved last.
 func StoredLeases(paths assemble.Paths) []ipam.Lease {
-	kept, _ := lastgood.Read(paths.LastGood) // lastgood.Keeper reports a damaged file
+	kept, _ := lastgood.Read(paths.LastGood) // The daemon reports a damaged file when it loads it.
 	return kept.Leases
 }

@@ -13,9 +13,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// The VIP process has the capability NET_ADMIN, and the daemon does not. The daemon writes the last accepted configuration, so the
-// VIP process must not take its addresses and hooks from there. Instead, root saves a second copy beside the configuration file,
-// where the daemon cannot write (docs/design/0052-last-accepted-configuration.md).
+// The VIP process, which manages the host's virtual IP addresses, has the capability NET_ADMIN, and the daemon does not. While the
+// configuration file is invalid, processes fall back to the last accepted configuration. But the daemon writes that copy, so the VIP
+// process must not take addresses and hook commands from it.
+// Instead, root saves a second copy next to the configuration file, where the daemon cannot write
+// (docs/design/0052-last-accepted-configuration.md).
 
 // RootCopyPath is the path of that copy: /etc/headgate/.headgate.yaml.accepted for the default file.
 func (l Loader) RootCopyPath() string {
@@ -55,7 +57,7 @@ func (l Loader) SaveRootCopy() error {
 	if err := statefile.WriteExact(saved, text, 0o600); err != nil {
 		return fmt.Errorf("save the configuration for the VIP process: %w", err)
 	}
-	// The copy gets the group and the readers of the original.
+	// Give the copy the original's group and read permissions.
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
 		if err := os.Chown(saved, -1, int(stat.Gid)); err != nil {
 			return err
@@ -64,7 +66,8 @@ func (l Loader) SaveRootCopy() error {
 	return os.Chmod(saved, info.Mode().Perm()&0o644)
 }
 
-// isWorthSaving reports whether the file is valid, and may replace root's copy. The package's file of comments is not worth saving.
+// isWorthSaving reports whether the file is valid and may replace root's copy. The template that the package installs, which has only
+// comments, is never saved.
 func (l Loader) isWorthSaving(file string) bool {
 	c, err := l.Load(config.NoSource)
 	if err != nil {
@@ -77,8 +80,8 @@ func (l Loader) isWorthSaving(file string) bool {
 	return (c.HasSource() || !saved.HasSource()) && CheckNewPaths(file, saved, c) == nil
 }
 
-// TrustedByVIP returns the last accepted configuration with the keys of the VIP process taken from root's copy. A host without that
-// copy keeps its addresses, but runs no hook. fault names the keys whose accepted values are not used.
+// TrustedByVIP returns the last accepted configuration, with the VIP process's keys taken from root's copy. Without that copy, the
+// addresses are kept but the hooks are removed. fault is a message that names the keys whose accepted values are not used, or "".
 func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, fault string) {
 	var differing []string
 	if saved, err := l.loadRootCopy(); err != nil {

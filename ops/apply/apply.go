@@ -1,6 +1,4 @@
-// Package apply implements `headgate apply` and its API operations. It validates a change to the stored manifests, and rejects the
-// whole change if any part could not be served. Otherwise it stores the change and waits for the proxy. It can also preview a change.
-// daemon serves these operations.
+// The daemon serves these operations.
 package apply
 
 import (
@@ -22,7 +20,7 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
-// servedTimeout is how long an answer waits for the proxy.
+// servedTimeout is how long a request waits for the proxy to serve the change.
 const servedTimeout = 20 * time.Second
 
 // Result is what a change did, or would do.
@@ -37,31 +35,32 @@ type Result struct {
 	Diff *diffreport.Report `json:"diff,omitempty"`
 }
 
-// Outcome is for the audit trail.
+// Outcome summarizes the result for the audit log.
 func (r Result) Outcome() string {
 	return fmt.Sprintf("version=%d changed=%t", r.Version.Version, r.Changed && !r.DryRun)
 }
 
-// Config is what a Service works with.
+// Config holds the dependencies of a Service.
 type Config struct {
 	Manifests *manifeststore.Overlay
-	// Compare builds a snapshot and compares it with what is served.
+	// Compare builds the routing configuration for a snapshot, and compares it with the one being served.
 	Compare func(context.Context, *snapshot.Snapshot) (diffreport.Report, *compose.Result, error)
 	// Allowed reports whether manifests may be changed.
 	Allowed func() bool
 	Proxy   pluginfile.Loader
 }
 
-// Service answers the operations.
+// Service implements the API operations on manifests.
 type Service struct {
 	Config
-	// Each lets one call at a time go on. They are separate, so that a viewer's questions cannot keep a change waiting.
+	// Changes run one at a time, and so do previews. They have separate locks, so that previews cannot delay a change.
 	changing, asking turn
 }
 
 // New makes a Service.
 func New(c Config) Service { return Service{c, make(turn, 1), make(turn, 1)} }
 
+// contextLock is a mutex for which a caller stops waiting when its context ends.
 type turn chan struct{}
 
 func (t turn) take(ctx context.Context) error {
@@ -75,8 +74,10 @@ func (t turn) take(ctx context.Context) error {
 
 func (t turn) release() { <-t }
 
+// drafter prepares a put, delete or rollback without storing it.
 type drafter func(manifeststore.Request) (*manifeststore.Draft, error)
 
+// applyChange drafts, validates and stores a change, and then waits for the proxy to serve it.
 func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Result, error) {
 	if !s.Allowed() {
 		return Result{}, api.Errorf(http.StatusForbidden, "this host does not accept manifests: allowApply is false in its configuration")
@@ -107,6 +108,7 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 	return result, nil
 }
 
+// validateAndCommit checks that a drafted change can be served, and stores it unless this is a dry run.
 func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*diffreport.Report, error) {
 	if d.Plugin != nil {
 		if mistake, answered := pluginfile.Try(ctx, s.Proxy, d.Plugin); mistake != nil {
@@ -128,8 +130,8 @@ func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.D
 	return &report, s.Manifests.Commit(d)
 }
 
-// objections are the errors that the change gives to applied objects. Those of the cluster's objects are only reported: a tenant
-// must not be able to block the administrator.
+// blockingProblems lists the new errors that the change would cause in objects from `headgate apply`. Errors in the cluster's objects
+// do not block it, because a tenant must not be able to block the administrator.
 func objections(d *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
 	var found []string
 	for _, p := range report.Problems.New {
@@ -150,11 +152,11 @@ func isMistake(p admin.Problem) bool {
 	switch problem.Reason(p.Reason) {
 	case problem.PodsUnreachable, problem.PodsBlocked, problem.PodsSilent, problem.UnresolvedExternalName, problem.AllPeersDown,
 		problem.NodeLeftOut:
-		// These describe the state of the network.
+		// These describe the state of the network, not an error in the manifest.
 		return false
-	case problem.InvalidAnnotation, problem.UnknownAnnotation: // a misspelled one may be meant to keep clients out
+	case problem.InvalidAnnotation, problem.UnknownAnnotation: // A misspelled annotation may have been meant to restrict access.
 		return true
-	case problem.ClassNotFound, problem.NoMatchingParent: // nothing of the object would be served
+	case problem.ClassNotFound, problem.NoMatchingParent: // The object would not be served at all.
 		return true
 	default:
 		return !p.Warning

@@ -10,6 +10,8 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
+// The input types describe the requests of the REST API behind `headgate apply`. Their tags bind each field to a path parameter, query
+// parameter or header, and provide its documentation.
 type nameInput struct {
 	Name string `path:"name" doc:"Name of the manifest."`
 }
@@ -57,7 +59,7 @@ type diffInput struct {
 
 type versions = api.Page[manifeststore.Version]
 
-// Operations returns the rows for the table of the API. Only their handlers use the fields of s.
+// Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf).For(api.Admin),
@@ -97,6 +99,7 @@ func (s *Service) get(ctx context.Context, in getInput) (manifeststore.Manifest,
 
 func (s *Service) history(_ context.Context, in historyInput) (versions, error) {
 	list, err := s.Manifests.History(in.Name)
+	// The function gives the text that a search in the list is matched against.
 	return api.Paginate(in.Paging, list, func(v manifeststore.Version) string { return v.By }), err
 }
 

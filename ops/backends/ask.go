@@ -7,7 +7,8 @@ import (
 	"headgate/api/admin"
 )
 
-// AskList gets all pages of upstreams from the daemon. The errors are those of admin.Call.
+// FetchList fetches the list of all upstreams from the daemon's admin socket in runtimeDir, page by page. It returns errors from
+// admin.Call unchanged.
 func AskList(ctx context.Context, runtimeDir string) (List, error) {
 	all := List{Upstreams: []Upstream{}}
 	for {

@@ -1,5 +1,6 @@
-// Package backends reports the proxy's view of an upstream's peers: which are up, draining, down or ejected, and for how long. The daemon knows
-// the upstreams, and the proxy their state. `headgate backends` prints it.
+// Package backends implements `headgate backends`. An upstream is a port of a Service, and its peers are the endpoints that the proxy
+// balances over. The package combines the daemon's list of upstreams with the proxy's live state, to show which peers are up,
+// draining, down, or ejected after failed requests.
 package backends
 
 import (
@@ -16,41 +17,41 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Proxy is who knows; *luapush.Client does.
+// Proxy reports the live state of upstreams. *luapush.Client implements it.
 type Proxy interface {
 	View(ctx context.Context, upstream string) (luapush.UpstreamPeers, error)
 	Overview(ctx context.Context) (luapush.Overview, error)
 }
 
-// Upstream is a line of the list of all upstreams.
+// Upstream summarizes one upstream in a List.
 type Upstream struct {
 	Upstream string `json:"upstream"`
 	Peers    int    `json:"peers"`
-	Draining int    `json:"draining"` // of Peers
-	Down     int    `json:"down"`     // of Peers, by their health check
-	Ejected  int    `json:"ejected"`  // of Peers
+	Draining int    `json:"draining"` // how many of the peers are draining
+	Down     int    `json:"down"`     // how many fail their health check
+	Ejected  int    `json:"ejected"`  // how many are ejected
 	InFlight int    `json:"inFlight"`
-	Panic    bool   `json:"panic"`
+	Panic    bool   `json:"panic"` // too few peers are usable, so the proxy also uses failed ones
 	// FailureReason is the most frequent fault of the last half minute, if there was any.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 }
 
-// List is the answer to a question about no upstream in particular.
+// List is the response to a request that names no upstream.
 type List struct {
 	Revision  uint64     `json:"revision"`
 	Upstreams []Upstream `json:"upstreams"` // sorted by name
 }
 
-// ErrUnknown reports that a name stands for no upstream, or for several.
+// ErrUnknown means that a name matches no upstream, or more than one.
 var ErrUnknown = errors.New("no such upstream")
 
-// Handler answers GET /v1/peers with a List, and with ?upstream=NAME with the luapush.UpstreamPeers of that one. known gives the
-// upstreams of the last build.
+// Handler serves GET /v1/peers. It responds with a List, or, for ?upstream=NAME, with that upstream's luapush.UpstreamPeers. known
+// returns the currently configured upstreams.
 func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer, err := answer(r.Context(), proxy, known(), r.URL.Query().Get("upstream"))
+		response, err := answer(r.Context(), proxy, known(), r.URL.Query().Get("upstream"))
 		switch {
 		case errors.Is(err, ErrUnknown):
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -60,7 +61,7 @@ func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer) // a client that left needs no answer
+		_ = json.NewEncoder(w).Encode(response) // an error means that the client has disconnected
 	})
 }
 
@@ -71,7 +72,7 @@ func answer(ctx context.Context, proxy Proxy, known []*model.Upstream, name stri
 	return One(ctx, proxy, known, name)
 }
 
-// One returns the peers of the upstream that name stands for. The error wraps ErrUnknown if there is none.
+// PeersOf returns the peers of the named upstream. The error wraps ErrUnknown if there is no such upstream.
 func One(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
 	id, err := find(known, name)
 	if err != nil {
@@ -84,7 +85,7 @@ func One(ctx context.Context, proxy Proxy, known []*model.Upstream, name string)
 	return view, err
 }
 
-// All joins what is known of all upstreams with what the proxy reports on those that it uses.
+// ListAll summarizes all configured upstreams, adding live figures for the upstreams that the proxy has used.
 func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
 	overview, err := proxy.Overview(ctx)
 	if err != nil {
@@ -120,7 +121,8 @@ func count(u *model.Upstream) Upstream {
 	return out
 }
 
-// find returns the upstream with that ID, or the only one that begins with it ("shop/web" for "shop/web/80#0a1b2c3d").
+// resolveName returns the ID of the upstream that equals name, or of the only one that starts with it. For example, "shop/web" can
+// stand for "shop/web/80#0a1b2c3d".
 func find(known []*model.Upstream, name string) (string, error) {
 	var matches []string
 	for _, u := range known {

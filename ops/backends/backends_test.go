@@ -16,7 +16,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// fakeProxy has what it is told.
+// fakeProxy returns fixed live states of upstreams, or err if that is set.
 type fakeProxy struct {
 	views    map[string]luapush.UpstreamPeers
 	overview luapush.Overview
@@ -41,10 +41,13 @@ func known() []*model.Upstream {
 		{ID: "blog/web/80"},
 		{ID: "shop/web/80", Peers: []model.Peer{peer("10.0.0.1:80", false, true), peer("10.0.0.2:80", true, false)}},
 		{ID: "shop/web/80#0a1b", Peers: []model.Peer{peer("10.0.0.1:80", false, false)}},
-		{ID: "shop/web2/80", Peers: []model.Peer{peer("10.0.0.9:80", false, true)}}, // that no worker has used yet
+		// unused so far, and so missing from the proxy's overview
+		{ID: "shop/web2/80", Peers: []model.Peer{peer("10.0.0.9:80", false, true)}},
 	}
 }
 
+// The handler must merge the configured upstreams with the proxy's live figures, accept an unambiguous prefix as an upstream's name,
+// and respond with 502 if the proxy is down.
 func TestHandler(t *testing.T) {
 	proxy := &fakeProxy{
 		views:    map[string]luapush.UpstreamPeers{"shop/web2/80": {Upstream: "shop/web2/80", Peers: []luapush.PeerView{{Address: "10.0.0.9:80", Share: 1}}}},

@@ -7,15 +7,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// clusterPart is what one cluster contributes to an upstream. Clusters may use the same pod addresses, so each is listed by itself.
+// clusterPart is one cluster's share of an upstream (a Service port) whose pods run in several clusters. Different clusters may use
+// the same pod addresses, so each cluster's pods are looked up separately.
 type clusterPart struct {
-	name      string // "" with one cluster
-	qualifier string // as in reach.Terms
+	name      string // "" if there is only one cluster
+	qualifier string // identifies the cluster in reach.BackendKey; "" for the main cluster
 	objects   *snapshot.Snapshot
-	// upstream has only the peers of this cluster.
+	// upstream is a copy that has only this cluster's endpoints.
 	upstream *model.Upstream
 }
 
+// splitByCluster returns a part for each cluster of an upstream. s holds the objects of the main (home) cluster, and s.Clusters those
+// of the others.
 func partsOf(u *model.Upstream, s *snapshot.Snapshot) []clusterPart {
 	if u.Clusters == nil {
 		return []clusterPart{{objects: s, upstream: u}}

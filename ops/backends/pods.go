@@ -18,7 +18,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// State says whether a pod gets requests.
+// State says whether a pod of an upstream (a Service port) receives requests. The addresses that the proxy balances over are called peers.
 type State string
 
 // The states.
@@ -28,7 +28,7 @@ const (
 	Down     State = "down"
 	Ejected  State = "ejected"
 	NotReady State = "not ready"
-	// Unused is a ready pod that the proxy does not connect to, and Indirect one that is left to a NodePort or the ClusterIP.
+	// Unused is a ready pod that the proxy does not connect to. Indirect is a pod that is reached through a NodePort or the ClusterIP.
 	Unused   State = "unused"
 	Indirect State = "indirect"
 )
@@ -42,19 +42,19 @@ type Pod struct {
 	State   State  `json:"state"`
 	// Why explains every state but "up".
 	Why string `json:"why,omitempty"`
-	// Peer is how the proxy sees it. It is left out for what is not a peer, and while the proxy does not answer.
+	// Peer is the proxy's live view of the pod. It is omitted if the pod is not a peer, or if the proxy does not respond.
 	Peer *luapush.PeerView `json:"peer,omitempty"`
 }
 
-// Text is what a search looks at.
+// Text returns the text that a search is matched against.
 func (p Pod) Text() string {
 	return strings.Join([]string{p.Address, p.Name, p.Node, string(p.State), p.Cluster}, " ")
 }
 
-// Service is what holds for all pods of an upstream.
+// Service holds the information that all pods of an upstream have in common.
 type Service struct {
 	Upstream string `json:"upstream"`
-	// Stream marks a TCP or UDP service, of whose load the proxy knows nothing.
+	// Stream marks a TCP or UDP service. Its traffic bypasses the proxy, so there are no load figures.
 	Stream    bool   `json:"stream"`
 	Algorithm string `json:"algorithm,omitempty"`
 	Panic     bool   `json:"panic"`
@@ -66,8 +66,8 @@ type Service struct {
 	Problems   []admin.Problem `json:"problems,omitempty"`
 }
 
-// Troubled lists all upstreams, those without a usable peer first, then those with some that are out. While the proxy does not answer,
-// load and ejections are 0.
+// ListWorstFirst lists all upstreams: first those without a usable peer, then those with some unusable peers, then the rest. If the
+// proxy does not respond, load and ejections are 0.
 func Troubled(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
 	l, err := All(ctx, proxy, known)
 	if err != nil {
@@ -79,6 +79,7 @@ func Troubled(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstr
 	return l.Upstreams
 }
 
+// severity is 2 if the upstream has run out of usable peers, 1 if some peers are down or ejected, and 0 otherwise.
 func (u Upstream) trouble() int {
 	if u.Panic || u.Down == u.Peers {
 		return 2
@@ -86,8 +87,8 @@ func (u Upstream) trouble() int {
 	return min(1, u.Down+u.Ejected)
 }
 
-// Pods joins the peers of an upstream with the endpoints of its Service; those that are out come first. s is what r was built from,
-// or nil. The error wraps ErrUnknown.
+// Pods lists all pods of the named upstream with their states, failing pods first. built is the current routing configuration, and
+// objects is the snapshot that it was built from, or nil. The error wraps ErrUnknown.
 func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snapshot, name string) (Service, []Pod, error) {
 	id, err := find(r.Model.Upstreams.Slice(), name)
 	if err != nil {
@@ -172,7 +173,7 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 	return pods
 }
 
-// leftOut lists the endpoints that are not peers. A pod with an address of each family counts once.
+// nonPeerPods lists the Service's endpoints that are not peers, with the reason. A dual-stack pod is listed once.
 func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
 	u := part.upstream
 	isPeer := map[netip.Addr]bool{}
@@ -186,6 +187,7 @@ func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint)
 			offered[e.Address.Addr()] = true
 		}
 	}
+	// A peer that is not a pod address must be a NodePort or the ClusterIP.
 	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !offered[p.Address.Addr()] })
 	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {

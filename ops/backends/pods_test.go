@@ -16,7 +16,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// ejecting has ejected 10.0.0.2, and has no overview.
+// ejectingProxy is a fake proxy that has ejected the endpoint 10.0.0.2 after failed requests. Its Overview always fails.
 type ejecting struct{}
 
 func (ejecting) View(context.Context, string) (luapush.UpstreamPeers, error) {
@@ -27,11 +27,15 @@ func (ejecting) Overview(context.Context) (luapush.Overview, error) {
 	return luapush.Overview{}, errors.New("away")
 }
 
+// The pods get the addresses 10.0.0.1 and up, and the proxy balances over the first three. "failing" is ejected, "sick" fails its
+// health check, "far" is unreachable, and "starting" is not ready. Every state but "up" must come with a reason, and failing pods are
+// listed first.
 func TestPodsSayWhyTheyAreOut(t *testing.T) {
 	u := &model.Upstream{ID: "shop/web/80"}
 	backend := &reach.Backend{Terms: reach.Terms{Upstream: u.ID}}
 	slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}}
-	for i, pod := range []string{"well", "failing", "sick", "far", "starting", "well"} { // the last is a second address
+	// "well" has two addresses, and must be listed once.
+	for i, pod := range []string{"well", "failing", "sick", "far", "starting", "well"} {
 		address := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 80)
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address.Addr()}, Pod: pod, Ready: pod != "starting"})
 		backend.Endpoints = append(backend.Endpoints, reach.Endpoint{Address: address})
@@ -44,7 +48,7 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 	var got []string
 	for _, p := range pods {
 		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == backends.Up) {
-			t.Errorf("%+v", p)
+			t.Errorf("exactly the pods that are not up must have a reason: %+v", p)
 		}
 	}
 	if want := []string{"sick down", "failing ejected", "far unused", "starting not ready", "well up"}; err != nil || !slices.Equal(got, want) {
@@ -52,6 +56,7 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 	}
 }
 
+// Upstream "c" has no endpoints, "b" has one that is down, and "a" is healthy.
 func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
 	got := backends.Troubled(t.Context(), ejecting{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
 	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
@@ -59,6 +64,8 @@ func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
 	}
 }
 
+// The clusters blue and green both have a pod at 10.0.0.1. The proxy connects to blue's pod directly, and reaches green's through a
+// NodePort, which is listed without a pod name. The two pods must not be confused.
 func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	pod := netip.MustParseAddrPort("10.0.0.1:80")
 	u := &model.Upstream{

@@ -16,7 +16,9 @@ import (
 	"headgate/ops/setup"
 )
 
-// adapter rewrites the values of a configuration that describe the host of the backup: its name, addresses and interfaces.
+// adapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
+// its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
+// share.
 type adapter struct {
 	archive    *Archive
 	config     config.Config // as it is in the archive
@@ -27,11 +29,12 @@ type adapter struct {
 	// fromPartner is true if the backup was made on another member of the group, which is still running.
 	fromPartner bool
 
-	changes []string
-	todo    []string
+	changes []string // the values that were rewritten
+	todo    []string // the values that the administrator must check
 	errs    []error
 }
 
+// newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
 func newAdapter(h Host, a *Archive, c config.Config, o Options) (*adapter, error) {
 	d := &adapter{archive: a, config: c, options: o, interfaces: h.ownInterfaces(c), hostname: h.Hostname, member: a.Member}
 	sharesAddress := slices.ContainsFunc(addressesOf(a.Interfaces), d.isOwnAddress)
@@ -65,7 +68,7 @@ func (d *adapter) adapt(text []byte) ([]byte, error) {
 		return text, err
 	}
 	root := document.Content[0]
-	// A change of an anchored value must not change its aliases under other keys.
+	// Replace aliases with their values first, so that changing an anchored value does not change other keys.
 	walkScalars(root, "", func(_ string, node *yaml.Node) {
 		if node.Kind == yaml.AliasNode {
 			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
@@ -145,7 +148,7 @@ func (d *adapter) valueFor(key, value string) string {
 	return value
 }
 
-// keysToReview usually differ between members, but only the administrator knows the right value.
+// keysToReview lists keys that usually differ between members, but whose right value only the administrator knows.
 func keysToReview() []string {
 	return []string{"vip.priority", "vip.groups.priority", "dashboard.url", "dashboard.service", "metrics.remote.certificateFile"}
 }
@@ -210,7 +213,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(value T) bool { return !keep(value) })
 }
 
-// interfaceFor returns this host's interface in the subnet that an interface of the old host was in.
+// interfaceFor maps an interface name of the old host to this host's interface in the same subnet, or to the value of --interface.
 func (d *adapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
 	oldInterfaces := filter(d.archive.Interfaces, hasOldName)
@@ -233,7 +236,8 @@ func (d *adapter) interfaceFor(key, old string) string {
 	return old
 }
 
-// reviewGroup reports lists of hosts that lack this host. Restore does not edit those, because they must change on all members.
+// reviewGroup adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
+// on all members.
 func (d *adapter) reviewGroup() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)

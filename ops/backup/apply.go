@@ -9,18 +9,16 @@ import (
 	"time"
 )
 
-// savedPrefix begins the name of the archive in which a restore saves the files that it replaces or removes.
+// savedPrefix is the name prefix of the archive in which a restore saves the files that it replaces or removes.
 const savedPrefix = "before-restore-"
 
-// Apply carries out the plan. It returns the path of a tar.gz with the files that it has replaced or removed, or "" if there were none.
-//
-// It first writes all new files under temporary names, so a full disk leaves the existing files as they were. It renames the configuration
-// last, so that an interrupted restore does not start a new host with half of its files. Running the restore again completes it.
+// Apply restores the files of the plan. It returns the path of a tar.gz with the files that it has replaced or removed, or "" for none.
 func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	staged := map[string]string{} // the temporary names, by path
 	defer func() {
 		for path, temporary := range staged {
-			_ = p.tree.remove(filepath.Join(filepath.Dir(path), temporary)) // the error that left it behind is the one to report
+			// This cleanup follows an earlier error, which is the one to report.
+			_ = p.tree.remove(filepath.Join(filepath.Dir(path), temporary))
 		}
 	}()
 	if err := p.stageAll(staged); err != nil {

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// indexName is the first member of an archive. The others have their absolute paths without the leading slash, so plain tar can
-	// extract them, too.
+	// indexName is the first file in the tar archive. The other files are stored under their absolute paths without the leading slash, so
+	// plain tar can extract them too.
 	indexName = "headgate-backup.json"
 	// format changes when an older release could no longer restore an archive correctly.
 	format = 1
@@ -35,13 +35,14 @@ const (
 // Archive is a backup in memory. Everything but the content of the files is stored as JSON in the archive's index.
 type Archive struct {
 	Format  int       `json:"format"`
-	Version string    `json:"version"` // of the headgate that wrote it
+	Version string    `json:"version"` // the headgate release that wrote the archive
 	Created time.Time `json:"created"`
 
-	// Hostname is the name that the operating system had. Member is the host's name in the group, which gossip.host may override.
+	// Hostname is the operating system's name for the host. Member is its name in the high-availability group, which gossip.host may
+	// override.
 	Hostname string `json:"hostname"`
 	Member   string `json:"member"`
-	// Interfaces have the host's own addresses, without VIPs.
+	// Interfaces lists the host's own addresses, without the shared virtual IPs.
 	Interfaces []setup.Interface `json:"interfaces"`
 
 	ConfigFile string `json:"configFile"`

@@ -19,10 +19,10 @@ import (
 	"headgate/internal/account"
 )
 
-// maxDepth ends the descent into a folder that contains a link to itself.
+// maxDepth stops the recursion if a folder contains a symbolic link to itself.
 const maxDepth = 16
 
-// Subject is what to back up.
+// Subject describes the installation to back up.
 type Subject struct {
 	ConfigFile string // absolute
 	Config     config.Config
@@ -115,6 +115,8 @@ func (c *collector) addPackagedFolders() {
 	}
 }
 
+// addConfiguredPaths handles the paths in one configuration key. Depending on their kind, they are archived or only recorded as
+// requirements that a new host must install.
 func (c *collector) addNamed(named config.NamedPaths) {
 	if named.Kind == config.CommandPath {
 		c.addCommand(named.Paths[0], named.Paths[1:], named.Key)
@@ -140,7 +142,7 @@ func (c *collector) addNamed(named config.NamedPaths) {
 }
 
 func fromWorkingDirectory(path string) string {
-	folder, _ := os.Getwd() // without one, a relative path starts at the root, as it does in the units
+	folder, _ := os.Getwd() // On an error, resolve the path from the root, as the systemd units do.
 	return absolute(path, cmp.Or(folder, "/"))
 }
 
@@ -189,9 +191,10 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 
 func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
-// isClutter reports whether a name in a folder is a git repository, an internal folder of a Kubernetes volume such as ..data, or what an
-// earlier restore has saved. It also leaves out root's copy of the configuration, which has this host's addresses: the units of the
-// restored host save their own.
+// isExcludedName reports whether a folder entry is left out of backups:
+//   - Root's copy of the accepted configuration, which has this host's addresses. The restored host saves its own.
+//   - .git, lost+found, and the internal folders of a Kubernetes volume, such as ..data.
+//   - The archives that earlier restores have saved.
 func isClutter(name string) bool {
 	if strings.HasPrefix(name, ".") && strings.HasSuffix(name, ".accepted") {
 		return true
@@ -199,7 +202,7 @@ func isClutter(name string) bool {
 	return name == ".git" || name == "lost+found" || strings.HasPrefix(name, "..") || strings.HasPrefix(name, savedPrefix)
 }
 
-// read returns the entry of a file with its content, or that of a folder with the names in it.
+// read returns the entry for a path. For a file, the entry includes the content. For a folder, names lists its children.
 func (c *collector) read(path string) (e Entry, names []string, err error) {
 	file, err := c.open(path)
 	if err != nil {
@@ -223,8 +226,8 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 	return e, nil, err
 }
 
-// open is tree.open, but it also follows another user's link outside stateDir, with that user's rights. A tool such as git-sync
-// publishes a folder of manifests that way.
+// open opens a path safely. tree.open refuses symbolic links that an unprivileged user owns. Outside stateDir, open follows such a
+// link anyway, but with that user's permissions, because tools such as git-sync publish manifests that way.
 func (c *collector) open(path string) (*os.File, error) {
 	file, err := c.tree.open(path)
 	link, isForeignLink := errors.AsType[*foreignLinkError](err)
@@ -243,7 +246,7 @@ func (c *collector) open(path string) (*os.File, error) {
 	return file, err
 }
 
-// isOfDistribution reports whether a path lies where the packages of the distribution put their files.
+// isDistributionPath reports whether a path is in a folder that the Linux distribution's packages manage.
 func isOfDistribution(path string) bool {
 	return isBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isBelow(path, "/usr/local")
 }

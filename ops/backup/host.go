@@ -29,8 +29,8 @@ func ThisHost() (Host, error) {
 	return Host{Root: "/", Hostname: hostname, Interfaces: interfaces}, err
 }
 
-// ownInterfaces returns the interfaces without the addresses that move between hosts. Those are the configured VIPs, and the addresses
-// of pools, which headgate adds as /32 or /128 after the host's own address.
+// ownInterfaces returns the interfaces without the addresses that move between hosts. These are the configured virtual IPs (VIPs), and
+// load balancer addresses, which are recognized as a /32 or /128 that follows the host's own address.
 func (h Host) ownInterfaces(c config.Config) []setup.Interface {
 	var vips []netip.Addr
 	for _, group := range c.VIP.All() {

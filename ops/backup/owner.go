@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// Owner is the user and group of a file. Restore goes by the names, because the package's users get different numbers on each host.
-// It uses a number only if that had no name.
+// Owner is the user and group of a file in a backup. A restore uses the names, because headgate's system users get different IDs on
+// each host. It uses a numeric ID only if that ID had no name.
 type Owner struct {
 	User  string `json:"user"`
 	Group string `json:"group"`
@@ -32,8 +32,8 @@ func ownerOf(info fs.FileInfo) Owner {
 	return o
 }
 
-// onThisHost returns the owner with the numbers that its names have here. An unknown name is an error. Falling back to root would turn
-// an unprivileged user's file into one that headgate trusts as code.
+// onThisHost returns the owner with the IDs that its names have on this host. An unknown name is an error. Falling back to root would
+// be unsafe, because headgate trusts files that root owns as code.
 func (o Owner) onThisHost() (Owner, error) {
 	if o.User != "" {
 		u, err := user.Lookup(o.User)
