@@ -16,8 +16,9 @@ import (
 	"headgate/sync/assemble"
 )
 
-// daemon returns the account of the packaged units if root asks, because root itself can read files that the daemon cannot. ok is false if
-// there is no such account, or the caller is not root.
+// daemonAccount returns the user account that the packaged daemon runs as. File checks must use that account, because root can read
+// files that the daemon cannot. ok is false if the caller is not root, if the account does not exist, or if nginx does not run as its
+// own systemd unit.
 func (r *run) daemon() (a account.Account, ok bool) {
 	if r.Host.UID != 0 || r.Config.Proxy.Mode != config.External {
 		return account.Account{}, false
@@ -25,7 +26,8 @@ func (r *run) daemon() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// nginxUser is the user that root runs nginx as: the daemon's, if there is one, also in managed mode.
+// nginxUser returns the unprivileged account under which root should run nginx for a check. Unlike daemonAccount, it also applies when
+// the daemon manages nginx itself.
 func (r *run) nginxUser() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false
@@ -33,15 +35,16 @@ func (r *run) nginxUser() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// readOurs reads a file that daemon or proxy may write: root does not follow where a link of theirs leads.
+// readAsDaemon reads a file that the daemon or the proxy can write. It drops root's privileges, because the file could have been
+// replaced with a symlink to a file that only root may read.
 func (r *run) readOurs(path string) ([]byte, error) {
 	if daemon, ok := r.daemon(); ok {
 		return daemon.ReadFile(path)
 	}
-	return os.ReadFile(path) //nolint:gosec // our own
+	return os.ReadFile(path) //nolint:gosec // the path is one of headgate's own files
 }
 
-// proxyPID is the process ID of the running nginx, which its user writes; 0 where there is none.
+// proxyPID returns the PID from nginx's PID file, or 0 if the file is missing, invalid or names another program.
 func (r *run) proxyPID() int {
 	text, err := r.readOurs(assemble.PathsOf(r.Config).PID)
 	if err != nil {
@@ -57,13 +60,13 @@ func (r *run) proxyPID() int {
 	return pid
 }
 
-// access asks the kernel whether the account may do to path what mode says (unix.R_OK, …): with access control lists and
-// all. Only root may ask. The error is unix.EACCES when it may not.
+// accessAs checks whether the account has a permission such as unix.R_OK on path, and returns unix.EACCES if not. It asks the kernel,
+// so access control lists are respected. Only root can call it.
 func access(a account.Account, path string, mode uint32) error {
 	return a.Look(func() error { return unix.Faccessat2(unix.AT_FDCWD, path, mode, unix.AT_EACCESS) })
 }
 
-// obstacle is the first of the folders above path, or path itself, that keeps the account from it.
+// blockingPath returns the topmost parent folder that the account cannot enter. If it can enter all of them, it returns path itself.
 func obstacle(a account.Account, path string) string {
 	if absolute, err := filepath.Abs(path); err == nil {
 		path = absolute
@@ -80,14 +83,14 @@ func obstacle(a account.Account, path string) string {
 	return path
 }
 
-// secretFile checks that the daemon, and nobody else, can read a file with secrets. what describes its content.
+// checkSecretFile checks that the daemon can read a file with secrets, and that other users cannot. description names its content.
 func (r *run) secretFile(path, what string) {
 	if daemon, ok := r.daemon(); ok && !r.readable(daemon, path, what) {
 		return
 	}
 	var stat unix.Stat_t
 	if err := unix.Stat(path, &stat); err != nil {
-		return // reported by whoever has read it
+		return // the check that reads the file reports this error
 	}
 	word := shell.Word(path)
 	fix := "chmod 0600 " + word
@@ -95,7 +98,7 @@ func (r *run) secretFile(path, what string) {
 	if daemon, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		fix = "chgrp " + account.Daemon + " " + word + " && chmod 0640 " + word
 		if int(stat.Gid) == daemon.GID {
-			others = stat.Mode & 0o007
+			others = stat.Mode & 0o007 // the daemon's own group may have access
 		}
 	}
 	if others != 0 {
@@ -103,7 +106,7 @@ func (r *run) secretFile(path, what string) {
 	}
 }
 
-// readable reports whether the daemon can read a file, and says so when not. What else is wrong with the file is reported elsewhere.
+// checkReadable adds a failure and returns false if the daemon lacks permission to read a file. Other errors are left to other checks.
 func (r *run) readable(daemon account.Account, path, what string) bool {
 	if err := access(daemon, path, unix.R_OK); !errors.Is(err, unix.EACCES) {
 		return true

@@ -9,7 +9,8 @@ import (
 	"headgate/component/acme/dns01"
 )
 
-// acmeFiles reads the files that acme names. The daemon needs most of them only for an order, which may be months away.
+// checkACMEFiles checks the files that the acme section of the configuration refers to. The daemon reads most of them only when it
+// orders a certificate, so a mistake could otherwise go unnoticed for months.
 func (r *run) acmeFiles(context.Context) {
 	a := r.Config.ACME
 	if !a.Enabled() {
@@ -35,11 +36,15 @@ func (r *run) acmeFiles(context.Context) {
 	if a.DNS.AcmeSh.Provider != "" {
 		r.acmeSh(a.DNS.AcmeSh)
 	}
-	for _, f := range [][2]string{{"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile}, {"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile}} {
-		if f[1] != "" {
-			_, err := dns01.ReadCredential(f[1])
-			judge(f[0], err)
-			r.secretFile(f[1], "a credential")
+	for _, credential := range []struct{ key, path string }{
+		{"eab.keyFile", a.EAB.KeyFile},
+		{"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},
+		{"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile},
+	} {
+		if credential.path != "" {
+			_, err := dns01.ReadCredential(credential.path)
+			judge(credential.key, err)
+			r.secretFile(credential.path, "a credential")
 		}
 	}
 }

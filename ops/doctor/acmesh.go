@@ -13,8 +13,8 @@ import (
 	"headgate/config"
 )
 
-// acmeSh checks that the daemon will be able to call the DNS provider of acme.sh. It only reads: the command usually runs as root, and
-// must neither run the scripts with those rights nor change a zone.
+// checkAcmeSh checks that the daemon can use one of acme.sh's DNS provider scripts for DNS-01 challenges. It reads the scripts but
+// never runs them, because the check usually runs as root and must not change a DNS zone.
 func (r *run) acmeSh(settings config.AcmeSh) {
 	credentials := r.acmeShCredentials(settings.CredentialsFile)
 	linesBefore := len(r.lines)
@@ -49,7 +49,7 @@ func (r *run) acmeSh(settings config.AcmeSh) {
 	}
 }
 
-// acmeShCredentials checks the credentials file, and the files that its variables name.
+// checkAcmeShCredentials checks the credentials file and any files that its variables point to. It returns the variables.
 func (r *run) acmeShCredentials(path string) []dns01.Variable {
 	if path == "" {
 		return nil // some providers get their credentials from the cloud that the host runs in
@@ -71,7 +71,7 @@ func (r *run) acmeShCredentials(path string) []dns01.Variable {
 	return credentials
 }
 
-// acmeShTools looks for the programs that the scripts call.
+// checkAcmeShTools checks that the programs which the provider's script calls are installed.
 func (r *run) acmeShTools(provider string) {
 	has := func(program string) bool {
 		_, err := exec.LookPath(program)
@@ -91,7 +91,7 @@ func (r *run) acmeShTools(provider string) {
 	}
 }
 
-// visibleToDaemon reports whether the packaged daemon can read a file from inside its sandbox, and says so if it cannot.
+// checkVisibleToDaemon adds a failure and returns false if the daemon cannot read a file from inside its systemd sandbox.
 func (r *run) visibleToDaemon(path, what string) bool {
 	daemon, packaged := r.daemon()
 	if !packaged {

@@ -15,14 +15,14 @@ import (
 	"headgate/vip/firewall"
 )
 
-// bgp judges the sessions of the VIP process. It tries the peers itself only if that process is not running, because a router takes one
-// session from an address.
+// checkBGP reports the BGP sessions of the VIP process (headgate-vip). It connects to the routers itself only if that process is not
+// running, because a router accepts only one session per address.
 func (r *run) bgp(ctx context.Context) {
 	plan := r.Config.Peering()
 	if plan.Empty() && r.Config.LoadBalancer.MetalLBNamespace == "" {
 		return
 	}
-	host, _ := r.Config.Gossip.Name() // reported with the gossip
+	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
 	s, err := vipclient.AskBGP(ctx, vipclient.PathsOf(r.Config))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED):
@@ -44,6 +44,8 @@ func (r *run) bgp(ctx context.Context) {
 	}
 }
 
+// checkBGPSession adds one line for a session. A session's problem usually has the form "<message>: <fix>". For the three faults
+// below, the text after the colon is a detail instead of a fix.
 func (r *run) bgpSession(ctx context.Context, s bgpconfig.Session) {
 	what, fix, hasFix := strings.Cut(s.Problem(), ": ")
 	if !hasFix || s.Fault == bgpconfig.Lost || s.Fault == bgpconfig.ProtocolError || s.Fault == bgpconfig.LocalError {
@@ -62,10 +64,11 @@ func (r *run) bgpSession(ctx context.Context, s bgpconfig.Session) {
 	}
 }
 
-// openBFD adds the command for this host's firewall, if it has one that drops BFD.
+// bfdFirewallHint returns text to append to a fix, with the command that opens the BFD ports in this host's firewall. It returns "" if
+// no firewall blocks them.
 func (r *run) openBFD(ctx context.Context, router, source netip.Addr) string {
-	chains, _ := r.firewalls(ctx) // the words are enough
-	here, _ := own()              // without them, firewalld's default zone is opened
+	chains, _ := r.firewalls(ctx) // after an error, the fix just has no command
+	here, _ := own()              // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
 	for _, port := range []uint16{bfd.SingleHopPort, bfd.MultihopPort} {
 		openings = append(openings, firewall.Opening{From: router.WithZone(""), Protocol: "udp", Port: port, Interface: here[source.WithZone("")]})

@@ -10,16 +10,15 @@ import (
 	"headgate/api/vipclient"
 )
 
-// capability is one of capabilities(7).
+// capability is a Linux capability (see capabilities(7)) that the VIP process uses. That process manages the virtual IP addresses.
 type capability struct {
 	name string
 	bit  uint
 	why  string
-	// must is set if nothing works without it.
+	// required is false if a missing capability only deserves a warning.
 	must bool
 }
 
-// vipCapabilities are what the VIP process needs.
 func vipCapabilities() []capability {
 	return []capability{
 		{"CAP_NET_ADMIN", unix.CAP_NET_ADMIN, "it takes addresses", true},
@@ -28,7 +27,8 @@ func vipCapabilities() []capability {
 	}
 }
 
-// capabilities checks those of the running VIP process, or else those of the caller, who is about to run it.
+// checkCapabilities checks the capabilities of the running VIP process. If none is running, it checks the caller's capabilities,
+// because the caller is probably about to start it.
 func (r *run) capabilities(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
@@ -51,6 +51,7 @@ func (r *run) capabilities(ctx context.Context) {
 	r.judgeCapabilities(whose, status.CapEff)
 }
 
+// reportCapabilities compares a bit mask of effective capabilities with the needs of the VIP process.
 func (r *run) judgeCapabilities(whose string, set uint64) {
 	var has []string
 	for _, c := range vipCapabilities() {

@@ -29,30 +29,30 @@ import (
 // Verdict is the result of one check.
 type Verdict string
 
-// The verdicts. Warn is worth a look and keeps nothing from working; Fail must be fixed.
+// Warn deserves attention but does not keep headgate from working. Fail must be fixed.
 const (
 	OK   Verdict = "ok"
 	Warn Verdict = "warn"
 	Fail Verdict = "fail"
 )
 
-// Line is one check.
+// Line is one finding of a report.
 type Line struct {
 	Area    string  `json:"area"` // "proxy", "listeners", …
 	Verdict Verdict `json:"verdict"`
 	Message string  `json:"message"`
-	// Fix is the command or the edit that fixes it; "" when all is well.
+	// Fix is the command or edit that resolves the finding. It is empty if there is nothing to do.
 	Fix string `json:"fix,omitempty"`
-	// Code is set if the line shows a condition of the running host.
+	// Code is set if the line shows a health condition that the running host reports, such as DiskFull.
 	Code health.Code `json:"code,omitempty"`
 }
 
-// Report is everything that was found.
+// Report holds all findings, in the order of the checks.
 type Report struct {
 	Lines []Line `json:"lines"`
 }
 
-// Count says how many lines have that verdict.
+// Count returns the number of lines with the given verdict.
 func (r Report) Count(v Verdict) int {
 	n := 0
 	for _, l := range r.Lines {
@@ -63,58 +63,59 @@ func (r Report) Count(v Verdict) int {
 	return n
 }
 
-// Host is what is looked at; This gives the one we run on. Tests hand in folders of their own.
+// Host is the checks' access to the machine. LocalHost returns the real one, and tests substitute a folder and fake functions.
 type Host struct {
-	// Root stands before every system path (/proc, /etc, …); "" is this host.
+	// Root is prepended to system paths such as /proc and /etc. It is empty for the real host.
 	Root string
 	// UID is the effective user.
 	UID int
-	// Bind tries whether a socket can have this address, without listening on it; nil asks the kernel.
+	// Bind tests whether a TCP socket can bind to the address, without listening. nil uses a real socket.
 	Bind func(netip.AddrPort) error
-	// BindUDP is the same for datagrams.
+	// BindUDP is like Bind, for UDP.
 	BindUDP func(netip.AddrPort) error
-	// Probe asks the link who has an address; nil does so, which needs CAP_NET_RAW.
+	// Probe returns the MAC address of the machine that has an IP address on the local network. nil sends real probes, which needs
+	// CAP_NET_RAW.
 	Probe func(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error)
 	// Now is the clock; nil is time.Now.
 	Now func() time.Time
 }
 
-// This is the host that we run on.
+// LocalHost returns the Host for the machine that this process runs on.
 func This() Host { return Host{UID: os.Geteuid()} }
 
-// Subject is what is checked.
+// Subject is the configuration and the host to check.
 type Subject struct {
 	Config config.Config
 	// File is the configuration file, "" when there is none.
 	File string
-	// Version is that of this binary.
+	// Version is the version of this binary.
 	Version string
 	Host    Host
 }
 
-// run collects the lines of one check.
+// checker collects the report's lines, and holds the results that later checks need from earlier ones.
 type run struct {
 	Subject
-	installed *nginxproc.Installation // once it has accepted the configuration
-	deep      bool                    // for Doctor
-	tried     vipclient.Trial         // zero without a VIP process
-	chains    *firewall.Chains        // see firewalls
+	installed *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
+	deep      bool                    // true for Doctor, which runs more checks than Run
+	tried     vipclient.Trial         // the result of the connectivity test between the hosts; zero without a VIP process
+	chains    *firewall.Chains        // cached by firewallChains
 	chainsErr error
-	openings  []firewall.Opening // see hostOpenings
-	objects   *snapshot.Snapshot // what protection has read; nil if it could not
-	built     *compose.Result    // what protection has built; nil if it could not
-	area      string
+	openings  []firewall.Opening // cached by hostOpenings
+	objects   *snapshot.Snapshot // the Kubernetes objects; nil if they could not be read
+	built     *compose.Result    // the routes built from those objects; nil if that failed
+	area      string             // the Area of the lines that are added next
 	lines     []Line
 
-	// askDaemon sets these two. daemonStatus is nil if no daemon responds.
+	// fetchDaemonStatus sets these two fields. daemonStatus is nil if no daemon responds.
 	daemonStatus *admin.Status
 	conditions   health.List
 
-	// endpointsOf names the cluster if this run checks only the kubeconfig of a cluster other than the home.
+	// endpointsCluster is set while checking an additional cluster, from which headgate reads only endpoints. It holds the cluster's name.
 	endpointsOf string
 }
 
-// Run checks everything, one area after the other.
+// Run implements `headgate check`. It runs the basic checks in order.
 func Run(ctx context.Context, s Subject) Report {
 	r := start(s)
 	r.askDaemon(ctx)
@@ -167,8 +168,7 @@ func parts() []part {
 	}
 }
 
-// Refused is the report on a configuration that cannot be loaded: a line for each mistake. The rest waits for a
-// good one.
+// InvalidConfigReport returns the report for a configuration that cannot be loaded, with one line per error. No other check runs.
 func Refused(err error) Report {
 	var r run
 	r.area = "config"
@@ -205,7 +205,7 @@ func (r *run) warn(fix, format string, args ...any) { r.add(Warn, fix, fmt.Sprin
 
 func (r *run) fail(fix, format string, args ...any) { r.add(Fail, fix, fmt.Sprintf(format, args...)) }
 
-// path is where a system file lies on the host that is looked at.
+// path returns the location of a system file below Host.Root.
 func (r *run) path(name string) string { return filepath.Join(r.Host.Root, name) }
 
 func oneLine(text string) string {

@@ -11,7 +11,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// ingressClasses says what each entry of ingressClasses would serve, and warns of addresses that cannot get connections.
+// checkIngressClasses reports where each configured Ingress class is served. It warns if a class has an address that is neither local
+// nor a virtual IP (VIP), and if a published address is reserved for one class while Ingresses of unlisted classes need it too.
 func (r *run) ingressClasses(context.Context) {
 	if len(r.Config.IngressClasses) == 0 {
 		return
@@ -35,7 +36,7 @@ func (r *run) ingressClasses(context.Context) {
 	}
 }
 
-// hasAddress asks the kernel, which lets a socket have only the addresses of this host.
+// hasAddress reports whether the address is local, by testing whether a socket can bind to it.
 func (r *run) hasAddress(a netip.Addr) bool { return r.Host.Bind(netip.AddrPortFrom(a, 0)) == nil }
 
 func (r *run) servesUnlistedClasses() bool {
@@ -45,7 +46,7 @@ func (r *run) servesUnlistedClasses() bool {
 func (r *run) describeClass(class config.IngressClass) string {
 	where := "the shared addresses"
 	if len(class.Addresses) > 0 {
-		where = strings.ReplaceAll(strings.Trim(fmt.Sprint(class.Addresses), "[]"), " ", ", ")
+		where = strings.ReplaceAll(strings.Trim(fmt.Sprint(class.Addresses), "[]"), " ", ", ") // turns "[a b]" into "a, b"
 	}
 	if r.built == nil {
 		return "served on " + where

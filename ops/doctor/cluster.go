@@ -26,20 +26,21 @@ import (
 
 const apiTimeout = 10 * time.Second
 
-// The limits of clock skew: for tokens and certificates to look invalid, and for Leases to be lost.
+// These are the thresholds for clock skew against the API server. Skew makes tokens and certificates look invalid, and Leases expire.
 const (
 	skewToWarn = 5 * time.Second
 	skewToFail = time.Minute
 )
 
-// oldestMinor is the Kubernetes 1.x that first served discovery.k8s.io/v1.
+// oldestMinor is the oldest supported Kubernetes 1.x. It was the first to serve EndpointSlices as discovery.k8s.io/v1.
 const oldestMinor = 21
 
-// cluster asks the API server who it is, what time it is there, and what we may do.
+// checkCluster checks the API server's version and clock, the permissions of the credentials, and the settings in ConfigMaps. For
+// `headgate doctor`, it also checks the token and the connectivity to pods.
 func (r *run) cluster(ctx context.Context, config *rest.Config) {
 	config = rest.CopyConfig(config)
 	config.Timeout = apiTimeout
-	config.QPS = -1 // the requests are sent one at a time
+	config.QPS = -1 // no client-side rate limit is needed, because the requests are sequential
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
@@ -72,7 +73,8 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 	}
 }
 
-// version reads /version, which is open to everybody, and the clock in the head of the answer.
+// checkAPIServer requests /version, which needs no permissions, and checks the version and the response's Date header. It returns
+// false if further requests would be pointless.
 func (r *run) version(ctx context.Context, config *rest.Config, client *http.Client) bool {
 	base, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {
@@ -93,7 +95,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 		r.fail(adviceOnConnection(err, config.Host), "the API server does not answer: %v", err)
 		return false
 	}
-	defer func() { _ = res.Body.Close() }() // read as far as we need
+	defer func() { _ = res.Body.Close() }() // a close error does not affect the result
 	r.clock(res.Header.Get("Date"), sent, r.Host.Now())
 	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	switch {
@@ -129,11 +131,12 @@ func (r *run) warnAboutVersion(warning kubewatch.VersionWarning) {
 	}
 }
 
-// clock compares the server's time, which is in whole seconds, with the middle of the request.
+// checkClockSkew compares the server's Date header with the local time halfway through the request. The header is truncated to whole
+// seconds, so half a second is added to it.
 func (r *run) clock(date string, sent, received time.Time) {
 	there, err := http.ParseTime(date)
 	if err != nil {
-		return // no clock, no skew
+		return // without a Date header, there is nothing to compare
 	}
 	here := sent.Add(received.Sub(sent) / 2)
 	skew := here.Sub(there.Add(500 * time.Millisecond)).Round(time.Second)
@@ -170,7 +173,7 @@ func adviceOnConnection(err error, host string) string {
 	return "check whether " + host + " can be reached from this host (curl -k " + host + "/version)"
 }
 
-// adviceOnRefusal says what to do about a 401. A new token does not help if Rancher's proxy has refused it.
+// fixForUnauthorized returns the fix for a 401. If the URL points to Rancher's proxy, a new token would not help.
 func (r *run) adviceOnRefusal(host string) string {
 	if strings.Contains(host, "/k8s/clusters/") {
 		return "the server in the kubeconfig is Rancher's proxy, which by default refuses the tokens of ServiceAccounts: " +
@@ -179,7 +182,7 @@ func (r *run) adviceOnRefusal(host string) string {
 	return r.newKubeconfig()
 }
 
-// excessRights warns if the credentials may do everything. Whoever breaks into an edge host would then own the cluster.
+// checkExcessPermissions warns if the credentials may do everything. An attacker on the gateway host would then control the cluster.
 func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
 	if everything, err := may(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && everything {
 		r.warn("use the kubeconfig of headgate bootstrap --out NEW; if you already do, turn on RBAC in the cluster (microk8s enable rbac)",
@@ -187,7 +190,8 @@ func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
 	}
 }
 
-// rights asks for each rule by SelfSubjectAccessReview, which every user may create.
+// checkPermissions tests each RBAC rule that headgate needs with a SelfSubjectAccessReview, which every user may create. It skips the
+// rules for kinds that are not installed in the cluster.
 func (r *run) rights(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	options := r.neededRoles(ctx, client)
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
@@ -239,6 +243,7 @@ func may(ctx context.Context, client kubernetes.Interface, rule rbac.Rule, verb 
 	return p.Allowed(ctx, client.AuthorizationV1())
 }
 
+// describeResource returns text such as "leases.coordination.k8s.io in namespace default".
 func where(rule rbac.Rule) string {
 	text := rule.Resource
 	if rule.Group != "" {
@@ -253,7 +258,7 @@ func where(rule rbac.Rule) string {
 	return text + " in namespace " + rule.Namespace
 }
 
-// grant is the command that adds the missing rules. It needs an administrator's kubeconfig.
+// grantCommand returns the command that adds the missing RBAC rules. It needs an administrator's kubeconfig.
 func (r *run) grant(flags ...string) string {
 	if r.endpointsOf != "" {
 		return r.grantEndpoints()

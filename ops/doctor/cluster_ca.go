@@ -11,7 +11,8 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// checkCARotation says whether this host would learn the cluster's next CA by itself.
+// checkCARotation reports whether headgate would follow a rotation of the cluster's CA without a new kubeconfig. It can do so if it
+// may read the ConfigMap in which Kubernetes publishes that CA. Only `headgate doctor` runs this check.
 func (r *run) checkCARotation(ctx context.Context, config *rest.Config, client *http.Client) {
 	namespace := kubewatch.OwnNamespace(config)
 	if namespace == "" || !r.deep {
@@ -21,9 +22,9 @@ func (r *run) checkCARotation(ctx context.Context, config *rest.Config, client *
 	switch _, err := kubewatch.ReadAuthorities(ctx, config, client, namespace); {
 	case err == nil:
 		r.ok("a rotation of the cluster's CA is followed through the ConfigMap %s/%s", namespace, rbac.RootCAConfigMap)
-	case errors.Is(err, kubewatch.ErrAuthoritiesForbidden): // the check of the roles warns, and gives the command
+	case errors.Is(err, kubewatch.ErrAuthoritiesForbidden): // checkPermissions already warns about this
 	case errors.Is(err, kubewatch.ErrAuthoritiesMissing), errors.Is(err, kubewatch.ErrAuthoritiesUnrelated):
-		r.ok(notFollowed, namespace, rbac.RootCAConfigMap, err) // the cluster is built that way, so there is nothing to repair
+		r.ok(notFollowed, namespace, rbac.RootCAConfigMap, err) // this is a property of the cluster, not a fault
 	default:
 		r.warn("check the health of the API server", notFollowed, namespace, rbac.RootCAConfigMap, err)
 	}

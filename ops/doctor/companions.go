@@ -8,8 +8,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// companionPolicy warns if headgate has the right to write Services without the admission policy that limits it to companions. kubectl
-// apply leaves that state behind on an old cluster. The request is a dry run, so it creates nothing.
+// checkCompanionPolicy warns if headgate may create arbitrary Services. Companions are NodePort Services that headgate creates for
+// backends that it cannot reach otherwise, and an admission policy should limit it to those. On a cluster that is too old for that
+// policy, kubectl apply installs the permission without the limit.
+//
+// The check tries to create an ordinary Service as a dry run, so it changes nothing.
 func (r *run) companionPolicy(ctx context.Context, client kubernetes.Interface) {
 	if !r.Config.Reach.Companions {
 		return

@@ -12,7 +12,8 @@ import (
 // daemonTimeout bounds each request to the daemon.
 const daemonTimeout = 5 * time.Second
 
-// Conditions returns only the first part of Doctor's report: the conditions of the running host.
+// Conditions returns only the first part of Doctor's report. It lists the conditions of the running host, which are the health
+// problems that the daemon reports itself, such as a full disk.
 func Conditions(ctx context.Context, s Subject) Report {
 	r := start(s)
 	r.askDaemon(ctx)
@@ -20,7 +21,7 @@ func Conditions(ctx context.Context, s Subject) Report {
 	return Report{Lines: r.lines}
 }
 
-// askDaemon fetches the status once for all checks. A daemon that holds its lock but does not respond is a condition, too.
+// fetchDaemonStatus fetches the status once for all checks. If the daemon holds its lock but does not respond, it adds a condition.
 func (r *run) askDaemon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
@@ -33,7 +34,8 @@ func (r *run) askDaemon(ctx context.Context) {
 	}
 }
 
-// reportConditions fails only for the critical conditions of the host itself. A broken application or a lost partner is a warning.
+// reportConditions adds a line for each condition. Only critical conditions of this host are failures. A failing application or the
+// loss of another gateway host is a warning.
 func (r *run) reportConditions() {
 	r.area = "health"
 	if r.daemonStatus != nil && len(r.conditions) == 0 {
@@ -56,7 +58,8 @@ func (r *run) addCondition(verdict Verdict, c health.Condition) {
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: verdict, Code: c.Code, Message: oneLine(c.Message), Fix: oneLine(fix)})
 }
 
-// reportVIPConditions covers a VIP process that runs without a daemon. It only warns, because such a host is probably being set up.
+// reportVIPConditions adds the conditions of the VIP process that the daemon has not reported, for example because no daemon runs.
+// They are only warnings, because such a host is probably still being set up.
 func (r *run) reportVIPConditions(conditions health.List) {
 	for _, c := range conditions {
 		if !r.reportedElsewhere(c) {

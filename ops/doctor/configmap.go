@@ -14,14 +14,15 @@ import (
 	"headgate/sync/assemble"
 )
 
-// configMap reports on the ConfigMap of ingress-nginx, and has nginx try the settings that result from it.
+// checkConfigMaps reports problems in the ingress-nginx ConfigMaps from which headgate takes settings. If nginx is installed, it also
+// has nginx verify the resulting TLS settings.
 func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
 	if len(r.Config.SettingsConfigMaps()) == 0 {
 		return
 	}
 	defer func(area string) { r.area = area }(r.area)
 	r.area = "configmap"
-	kept, _ := configmap.Load(r.Config) // not every user may read it; wrong values are reported either way
+	kept, _ := configmap.Load(r.Config) // the caller may lack access to the stored values; invalid keys are reported anyway
 	result := configmap.Apply(r.Config, s, kept, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {
 		if r.installed == nil {
 			return nil
@@ -50,10 +51,10 @@ func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
 	}
 }
 
-// readConfigMaps lists each by name, as the daemon does.
+// readConfigMaps fetches the ConfigMaps that the configuration needs. Like the daemon, it uses a list request for each name.
 func (r *run) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
-	for range 2 { // the first ones may name others
+	for range 2 { // the second pass fetches the ConfigMaps that the first ones refer to
 		_, wanted := configmap.Inputs(r.Config, s)
 		for _, key := range slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil }) {
 			list, err := client.CoreV1().ConfigMaps(key.Namespace).List(ctx, metav1.ListOptions{

@@ -15,14 +15,15 @@ import (
 	"headgate/internal/shell"
 )
 
-// The commands that bring a changed configuration into force. None of them costs a request.
+// These fixes apply a changed configuration. None of them drops a request.
 const (
 	byReload     = "headgate reload"
 	byRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
 	byVIPRestart = "systemctl restart headgate-vip, if that was not done since (the VIPs move to another host meanwhile)"
 )
 
-// configuration is called with one that is valid. What remains is whether a daemon runs with another one.
+// checkConfiguration runs after the configuration has been loaded successfully. It checks that the services can read the file, and
+// whether a running daemon uses a different configuration.
 func (r *run) configuration(ctx context.Context) {
 	file := r.File
 	if _, err := os.Stat(file); err != nil {
@@ -37,7 +38,8 @@ func (r *run) configuration(ctx context.Context) {
 		r.compareWithDaemon(ctx, *r.daemonStatus)
 	case !r.conditions.Has(health.DaemonUnresponsive):
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
-	case !r.deep: // doctor has already failed for it; check must still allow the restart that fixes it
+	// Doctor has already reported this as a failure. Run only warns, so that it does not block the restart that would fix it.
+	case !r.deep:
 		r.addCondition(Warn, r.conditions[0])
 	}
 }
@@ -57,7 +59,8 @@ func (r *run) compareWithDaemon(ctx context.Context, status admin.Status) {
 	r.changes(asking, status)
 }
 
-// readableConfig looks whether the daemon and the commands that start nginx can read the file. It holds no secret.
+// checkConfigReadable checks that the accounts of the daemon and the proxy can read the configuration file. The file holds no secrets,
+// so the fix makes it readable for all users.
 func (r *run) readableConfig() {
 	for _, name := range []string{account.Daemon, account.Proxy} {
 		user, ok := account.Find(r.Host.Root, name)
@@ -73,7 +76,8 @@ func (r *run) readableConfig() {
 	}
 }
 
-// changes asks the daemon which keys of its file have changed. Only it knows its flags and variables.
+// checkPendingChanges asks the daemon which keys have changed since it read its file. Only the daemon can tell, because its flags and
+// environment variables can override keys.
 func (r *run) changes(ctx context.Context, status admin.Status) {
 	var changed admin.Reconfiguration
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)

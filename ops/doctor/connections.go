@@ -7,10 +7,10 @@ import (
 	"headgate/config"
 )
 
-// VIPConnections counts the established connections from clients to the listeners on the VIPs.
+// VIPConnections counts the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs).
 func VIPConnections(c config.Config) (int, error) { return Established(toVIPs(c)) }
 
-// toVIPs matches the local addresses of such connections.
+// vipListenerMatcher returns a function that reports whether a socket's local address is one of those VIPs and ports.
 func toVIPs(c config.Config) func(netip.AddrPort) bool {
 	ports := map[uint16]bool{}
 	for _, a := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {

@@ -4,7 +4,9 @@ import (
 	"headgate/gateway/foreign"
 )
 
-// unfollowedCopies warns if copies of a migration still name their originals, but this host does not compare them.
+// checkMigratedCopies looks for HTTPRoutes that a migration copied from another gateway's objects, and that still refer to those
+// originals. With followOldGateway, a copy fails closed when the access rules of its original change. Without that setting, such a
+// change would go unnoticed, so this check warns once.
 func (r *run) unfollowedCopies() {
 	if r.Config.FollowOldGateway {
 		return

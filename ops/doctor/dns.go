@@ -12,8 +12,8 @@ import (
 
 const dnsTimeout = 2 * time.Second
 
-// nameServers asks each server for the root, which every resolver knows. Any answer counts. Only ExternalName
-// services and an API server with a name need them.
+// checkNameServers queries each DNS server in parallel. Only ExternalName Services and an API server with a DNS name need them, so a
+// silent server is just a warning, unless all servers in dns.servers are silent.
 func (r *run) nameServers(ctx context.Context) {
 	servers := r.Config.DNS.Servers
 	written := true
@@ -51,6 +51,7 @@ func (r *run) nameServers(ctx context.Context) {
 	}
 }
 
+// queryRootZone asks a server for the root zone's NS records. Any response counts as success, even an error code.
 func ask(ctx context.Context, server netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
 	defer cancel()

@@ -6,10 +6,12 @@ import (
 	"net/netip"
 )
 
-// Doctor looks at everything that Run does, and at what only a host in its place can show: capabilities, the other hosts and the
-// way to them, the VIPs, pods, other services that get in the way. It sends a few packets: probes for the VIPs, a greeting and
-// pings to the other hosts, connections to some pods, and connections between the hosts to each port that they serve.
-// The report begins with the conditions of the running host.
+// Doctor implements `headgate doctor`. Its report starts with the health conditions of the running host, followed by the checks of
+// Run. It then checks the host's environment: capabilities, the other gateway hosts and the network path to them, the virtual IP
+// addresses (VIPs), the pods, and conflicting services.
+//
+// These checks send a few packets: probes for the VIPs, a handshake and pings to the other hosts, connections to some pods, and
+// connections between the hosts to each port that they serve.
 func Doctor(ctx context.Context, s Subject) Report {
 	r := start(s)
 	r.deep = true
@@ -35,7 +37,7 @@ func Doctor(ctx context.Context, s Subject) Report {
 	return Report{Lines: r.lines}
 }
 
-// own are the addresses of this host, each with the name of its interface.
+// localAddresses returns the IP addresses of this host, each mapped to the name of its interface.
 func own() (map[netip.Addr]string, error) {
 	all, err := net.Interfaces()
 	if err != nil {

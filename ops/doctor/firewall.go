@@ -13,7 +13,9 @@ import (
 	"headgate/vip/firewall"
 )
 
-// firewalls reads them once.
+// This file builds the fixes for blocked ports. Where possible, a fix is the exact command for the host's firewall.
+//
+// firewallChains reads the host's firewall chains on its first call, and caches the result.
 func (r *run) firewalls(ctx context.Context) (firewall.Chains, error) {
 	if r.chains == nil {
 		r.chains = new(firewall.Chains)
@@ -22,7 +24,7 @@ func (r *run) firewalls(ctx context.Context) (firewall.Chains, error) {
 	return *r.chains, r.chainsErr
 }
 
-// remedy is the command that opens ports on this host, or else says in words what to open.
+// firewallFix returns the command that makes the openings on this host. If there is none, it returns advice that uses description.
 func (r *run) remedy(ctx context.Context, openings []firewall.Opening, words string) string {
 	chains, err := r.firewalls(ctx)
 	switch command := chains.Open(openings); {
@@ -34,12 +36,12 @@ func (r *run) remedy(ctx context.Context, openings []firewall.Opening, words str
 	return "open " + words + ": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
 }
 
-// everybody stands for all clients of an address's family.
+// anyAddressOf returns 0.0.0.0 or ::, depending on the family of a. In a firewall rule, it stands for all clients.
 func everybody(a netip.Addr) netip.Addr { return netip.PrefixFrom(a, 0).Masked().Addr() }
 
-// openToClients is the remedy for TCP ports. With HTTP/3, it opens the UDP port of an https listener, too.
+// fixForClientPorts returns the fix that opens TCP ports to all clients. With HTTP/3, it also opens the UDP port of an HTTPS listener.
 func (r *run) openToClients(ctx context.Context, ports []netip.AddrPort) string {
-	here, _ := own() // without them, firewalld's default zone is opened
+	here, _ := own() // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
 	for _, at := range ports {
 		o := firewall.Opening{From: everybody(at.Addr()), Protocol: "tcp", Port: at.Port(), Interface: here[at.Addr()]}
@@ -55,7 +57,7 @@ func (r *run) openToClients(ctx context.Context, ports []netip.AddrPort) string 
 	return r.remedy(ctx, openings, "TCP "+portList(ports))
 }
 
-// hostPorts names the ports between the hosts.
+// describeHostPorts lists the ports that the gateway hosts use among themselves: for gossip, heartbeats and connection sync.
 func (r *run) hostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
@@ -66,23 +68,26 @@ func (r *run) hostPorts() string {
 	return text + " between the hosts"
 }
 
-// hostOpenings are the same on all edge hosts, so they include this one as a client. They are looked up once.
+// hostOpenings returns the firewall openings that let the gateway hosts reach each other, and caches them. They include this host as a
+// source, so that the same command works on every host.
 func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings
 	}
 	r.openings = []firewall.Opening{}
 	var hosts []netip.Addr
-	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket) // without a process, gossip.members are all
+	// If the VIP process is not running, only the configured hosts are known.
+	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket)
 	for _, m := range status.Members {
 		hosts = append(hosts, m.Address.Addr())
 	}
-	peers, _ := r.peers(ctx) // reported with the gossip
-	here, _ := own()         // without them, firewalld's default zone is opened
+	peers, _ := r.peers(ctx) // checkGossip reports names that do not resolve
+	here, _ := own()         // without an interface, the command uses firewalld's default zone
 	iface := ""
 	for _, p := range peers {
 		hosts = append(hosts, p.at.Addr())
-		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.at)); err == nil { // it sends nothing
+		// Connecting a UDP socket sends no packet, but reveals the source address for that host.
+		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.at)); err == nil {
 			if source, err := netip.ParseAddrPort(route.LocalAddr().String()); err == nil {
 				hosts, iface = append(hosts, source.Addr()), here[source.Addr()]
 			}
@@ -99,7 +104,7 @@ func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
 		}
 		if port := r.Config.VIP.FlowPort; port != 0 {
 			add("tcp", uint16(port))
-			if len(r.Config.BGP.Peers) > 0 { // the tunnel
+			if len(r.Config.BGP.Peers) > 0 { // with BGP, the hosts also tunnel packets to each other over this port
 				add("udp", uint16(port))
 			}
 		}
@@ -107,9 +112,10 @@ func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
 	return r.openings
 }
 
-// openElsewhere is the remedy for the ports of another host. Its firewall is not known, but edge hosts are mostly alike.
+// fixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers the
+// command for this host's firewall, which is usually the same.
 func (r *run) openElsewhere(ctx context.Context) string {
-	chains, _ := r.firewalls(ctx) // the words are enough
+	chains, _ := r.firewalls(ctx) // after an error, the fix just has no command
 	if command := chains.Open(r.hostOpenings(ctx)); command != "" {
 		return "open " + r.hostPorts() + "; on each host with the firewall of this one: " + command
 	}
@@ -128,7 +134,7 @@ func portList(addresses []netip.AddrPort) string {
 	return "ports " + some(ports)
 }
 
-// some lists the first few.
+// shortList formats a list as "a, b, c, d and 3 more".
 func some[T any](all []T) string {
 	const most = 4
 	var texts []string

@@ -17,8 +17,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// folders looks whether the daemon can make and write its folders, whether nobody else can look into those that
-// hold keys and sockets, and whether there is room.
+// checkFolders checks that the daemon can create and write its folders, that other users cannot enter the folders with keys and
+// sockets, and that there is enough disk space.
 func (r *run) folders(context.Context) {
 	p := assemble.PathsOf(r.Config)
 	for _, f := range []struct {
@@ -31,14 +31,14 @@ func (r *run) folders(context.Context) {
 		{filepath.Join(r.Config.RuntimeDir, "admin"), private},
 	} {
 		if _, err := os.Stat(filepath.Dir(f.path)); err != nil && filepath.Dir(f.path) == r.Config.RuntimeDir {
-			continue // it comes with the folder around it
+			continue // the missing runtime folder has its own line in the report
 		}
 		r.folder(f.path, f.mode)
 	}
 	r.diskSpace(r.Config.StateDir)
 }
 
-// The modes of folders: of those that hold keys or sockets, and of the one that the proxy's workers pass through.
+// privateMode is for folders with keys or sockets. traversableMode is for the runtime folder, which nginx's workers must enter.
 const (
 	private  fs.FileMode = 0o750
 	passable fs.FileMode = 0o755
@@ -61,7 +61,8 @@ func (r *run) folder(path string, wanted fs.FileMode) {
 	}
 }
 
-// foreignLink warns root of a link that another user has put in a folder's place: a chown or chmod of it would change what it leads to.
+// reportUntrustedSymlink adds a failure and returns true if root finds another user's symlink instead of a folder. The usual fixes
+// must not be suggested then, because chown and chmod would change the link's target.
 func (r *run) foreignLink(path string) bool {
 	var s unix.Stat_t
 	if r.Host.UID != 0 || unix.Lstat(path, &s) != nil || s.Mode&unix.S_IFMT != unix.S_IFLNK || s.Uid == 0 {
@@ -111,7 +112,7 @@ func (r *run) existingFolder(path string, mode, wanted fs.FileMode) {
 	}
 }
 
-// existing is path or the nearest folder above it that exists.
+// nearestExisting returns path if it exists, and otherwise its closest existing parent.
 func existing(path string) string {
 	for path != "/" {
 		if _, err := os.Stat(path); err == nil {
@@ -122,7 +123,8 @@ func existing(path string) string {
 	return path
 }
 
-// writable asks for the daemon's account, or for this user where that is not known, and writes nothing.
+// testWriteAccess returns an error if the daemon's account cannot write to a folder. If that account is unknown, it tests the current
+// user. It does not write anything.
 func (r *run) writable(path string) error {
 	if daemon, ok := r.daemon(); ok {
 		return access(daemon, path, unix.W_OK|unix.X_OK)
@@ -130,7 +132,8 @@ func (r *run) writable(path string) error {
 	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 }
 
-// The disk space for the state log: during a compaction there are two copies, and an old one.
+// These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. While it is
+// compacted, two copies and an old version exist at the same time.
 const (
 	logCopies  = 3
 	leastSpace = 16 * config.MiB

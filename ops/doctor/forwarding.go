@@ -10,7 +10,8 @@ import (
 	"headgate/vip/nat"
 )
 
-// forwarding looks for what stands in the way of TCP and UDP services in the kernel.
+// checkForwarding looks for kernel settings and firewall rules that block TCP and UDP services. The VIP process serves those with
+// forwarding rules in the kernel, so their packets pass the firewall's forward chains.
 func (r *run) forwarding(ctx context.Context) {
 	status, _ := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
 	s := status.Services
@@ -41,7 +42,7 @@ func (r *run) forwarding(ctx context.Context) {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", s.Unprotected)
 	}
-	if !r.Config.SharesAddresses() { // otherwise they are listed with the VIPs
+	if !r.Config.SharesAddresses() { // otherwise, the check of the virtual IP addresses lists these conditions
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: s}.AllConditions())
 	}
 	if len(r.lines) == before {
@@ -49,14 +50,15 @@ func (r *run) forwarding(ctx context.Context) {
 	}
 }
 
-// forwardHook judges the services in the kernel by the trial, by the packets of the last minute, and by the firewalls' chains. The
-// chains alone prove nothing: other rules in them may accept our packets.
+// checkForwardChains finds out whether a firewall drops forwarded packets. It combines three sources: the test connections from other
+// hosts, the packets dropped in the last minute, and the chains' default policies. A policy of drop alone is only a warning, because
+// another rule in the chain may accept the packets.
 func (r *run) forwardHook(ctx context.Context) {
 	chains, err := r.firewalls(ctx)
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	dead := attempts(r.tried.Inbound).closed(vipclient.InKernel)
+	dead := attempts(r.tried.Inbound).closed(vipclient.InKernel) // failed test connections that no drop explains yet
 	closed := chains.Closed(firewall.Forward)
 	var blamed firewall.Chains
 	for _, d := range r.tried.Drops {
@@ -72,7 +74,7 @@ func (r *run) forwardHook(ctx context.Context) {
 		case len(dropped) > 0:
 			r.fail(fix, "%s: %s", dropped.failure(), d)
 			dead = dead.where(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
-		case d.InARow == 0:
+		case d.InARow == 0: // a packet has passed since the last drop
 			continue
 		case slices.ContainsFunc(closed, func(c firewall.Chain) bool { return c.Sees(d.Family) }):
 			r.fail(fix, "%s: the last %d packets, and %s drops forwarded packets by default", d, d.InARow, some(suspects))
@@ -93,9 +95,10 @@ func (r *run) forwardHook(ctx context.Context) {
 	}
 }
 
-// stoppedPorts reports the ports of processes that clients have tried in vain, unless the trial knows better.
+// checkBlockedPorts warns about ports of local processes on which a firewall has blocked real clients. It skips the ports that the
+// test connections have covered, because their result is more reliable.
 func (r *run) stoppedPorts(ctx context.Context) {
-	ports, _ := nat.StoppedPorts() // the firewalls cannot be read, either
+	ports, _ := nat.StoppedPorts() // if this fails, checkForwardChains has already warned that the firewall is unreadable
 	ports = slices.DeleteFunc(ports, func(at netip.AddrPort) bool {
 		return slices.ContainsFunc(r.tried.Inbound, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == at.Port() && everybody(a.Address.Addr()) == at.Addr()

@@ -14,8 +14,8 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// neededRoles adds the roles of Gateway API if a GatewayClass is ours. Roles from before Gateway API are no reason for a warning:
-// the CRDs may be there for another controller.
+// neededRoles determines which RBAC roles headgate needs. It adds the roles for Gateway API if a GatewayClass names one of headgate's
+// controller names. A missing permission to list GatewayClasses causes no warning, because the CRDs may belong to another controller.
 func (r *run) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
 	options := rbac.From(r.Config)
 	if r.endpointsOf != "" {

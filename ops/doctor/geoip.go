@@ -6,7 +6,8 @@ import (
 	"headgate/sync/source/geoip"
 )
 
-// countries only warns: the daemon goes on with the last good database, and without one closes only the policies that need it.
+// checkGeoIPDatabase checks that the daemon's account can read the country database. A failure is only a warning, because the daemon
+// keeps using the last good database. Without any, only the routes whose policies filter by country fail closed.
 func (r *run) countries(context.Context) {
 	path := r.Config.GeoIPDatabase
 	if path == "" {

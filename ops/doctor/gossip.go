@@ -20,9 +20,10 @@ import (
 	"headgate/internal/shell"
 )
 
-// peer is a host of gossip.members.
+// peer is another gateway host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes
+// find each other with a gossip protocol that uses a shared secret.
 type peer struct {
-	name string // as written
+	name string // as written in the configuration
 	at   netip.AddrPort
 }
 
@@ -33,7 +34,8 @@ func (p peer) String() string {
 	return p.name + " (" + p.at.Addr().String() + ")"
 }
 
-// gossip checks the secret and the ports, and asks each other host whether it has the same secret, unless a running VIP process already knows.
+// checkGossip checks the shared secret and the other hosts. If the VIP process is running, it reports that process's view. Otherwise,
+// it checks that the gossip ports are free, and contacts the other hosts itself.
 func (r *run) gossip(ctx context.Context) {
 	g := r.Config.Gossip
 	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {
@@ -64,7 +66,7 @@ func (r *run) gossip(ctx context.Context) {
 	r.greet(ctx, peers, secret)
 }
 
-// secret is the one in use: after a rotation it is in the keyring.
+// currentSecret returns the active secret. After a key rotation, it comes from the keyring instead of the configured key file.
 func (r *run) secret() (gossip.Secret, error) {
 	secrets, err := r.keyring()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -76,7 +78,7 @@ func (r *run) secret() (gossip.Secret, error) {
 	return secrets[0], nil
 }
 
-// keyring is the VIP process's own file: see readOurs.
+// readKeyring reads the keyring without root's privileges, because the VIP process can write the file and could replace it with a symlink.
 func (r *run) keyring() (secrets []gossip.Secret, err error) {
 	read := func() error {
 		secrets, err = gossip.ReadSecretFile(vipclient.PathsOf(r.Config).Keyring)
@@ -88,7 +90,7 @@ func (r *run) keyring() (secrets []gossip.Secret, err error) {
 	return secrets, read()
 }
 
-// members says what the running process knows.
+// reportMembers reports the members and the problems that the running VIP process knows.
 func (r *run) members(ctx context.Context, s gossip.Status) {
 	if s.Clash != "" {
 		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", s.Clash)
@@ -114,8 +116,8 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 	}
 }
 
-// unreachableMember fails for a host that has been a member before. One that has never joined is only a warning, because the first host of
-// a group is set up before the others exist.
+// reportUnreachableMember adds a failure if the host has been a member before. Otherwise it only warns, because the first host of a
+// group is set up before the others exist.
 func (r *run) unreachableMember(fix, address, message string) {
 	text, err := r.readOurs(vipclient.PathsOf(r.Config).Members)
 	var earlier []string
@@ -152,9 +154,9 @@ func (r *run) adviceOnGossip(ctx context.Context, k gossip.Kind, peer string) st
 	return "headgate version on both hosts, and journalctl -u headgate-vip there"
 }
 
-// ports tries whether what the VIP process listens on can be had.
+// checkGossipPorts checks that the VIP process could bind its TCP and UDP ports.
 func (r *run) ports() {
-	held, _ := r.held() // who it is only makes the message better
+	held, _ := r.held() // only used to name the process that has a port
 	var free []string
 	for _, p := range []struct {
 		key string
@@ -181,14 +183,14 @@ func (r *run) ports() {
 	}
 }
 
-// peers resolves the other hosts; this one is left out.
+// resolvePeers returns the addresses of the configured hosts, except this host's own.
 func (r *run) peers(ctx context.Context) (list []peer, unresolved map[string]error) {
-	ours, _ := own() // without them this host is asked, too, and says so
+	ours, _ := own() // after an error, this host is simply contacted like the others
 	unresolved = map[string]error{}
 	for _, name := range r.Config.Gossip.Peers {
 		host, port, err := gossip.PeerAddress(name, r.Config.Gossip.Listen.Port())
 		if err != nil {
-			continue // config has checked it
+			continue // cannot happen for a validated configuration
 		}
 		addresses := []netip.Addr{}
 		if a, err := netip.ParseAddr(host); err == nil {
@@ -210,7 +212,7 @@ func (r *run) peers(ctx context.Context) (list []peer, unresolved map[string]err
 	return list, unresolved
 }
 
-// greet asks all of them at once, and whether the port of the heartbeats is open.
+// contactPeers checks all hosts in parallel: each must have the same group name and secret, and an open heartbeat port.
 func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
 	type found struct {
 		agreement     gossip.Agreement
@@ -258,7 +260,7 @@ func disagreement(p peer, a gossip.Agreement, cluster string, secret gossip.Secr
 
 const reachTimeout = 2 * time.Second
 
-// connectTo makes a TCP connection and ends it.
+// connectTo tests whether a TCP connection can be opened.
 func connectTo(ctx context.Context, to netip.AddrPort) error {
 	dialer := net.Dialer{Timeout: reachTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
@@ -268,7 +270,7 @@ func connectTo(ctx context.Context, to netip.AddrPort) error {
 	return conn.Close()
 }
 
-// bindUDP is bind for a datagram socket.
+// bindUDP tests whether a UDP socket can bind to the address.
 func bindUDP(a netip.AddrPort) error {
 	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(a))
 	if err != nil {

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// datagrams looks whether the ports of HTTP/3 are free for UDP: another program may have them there alone.
+// checkHTTP3Ports checks that the UDP ports of the HTTPS listeners are free for HTTP/3. Another program can use a UDP port even if the
+// TCP port with the same number is free.
 func (r *run) datagrams() {
 	if !r.Config.Listeners.HTTP3 {
 		return
@@ -17,14 +18,14 @@ func (r *run) datagrams() {
 	}
 	for _, a := range r.Config.Listeners.HTTPS {
 		if !errors.Is(r.Host.BindUDP(a), unix.EADDRINUSE) {
-			continue // free, or the lines on TCP say why not
+			continue // the port is free, or the check of the TCP listener reports the same error
 		}
 		who := holderOf(a, held, r.ours)
 		switch {
-		case who != nil && who.ours:
+		case who != nil && who.ours: // headgate's own nginx has the port
 		case who != nil && who.pid != 0:
 			r.fail("stop "+who.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it", a, who.name, who.pid)
-		case r.Host.UID == 0:
+		case r.Host.UID == 0: // other users cannot see the owner, which may be headgate's nginx
 			r.fail("stop it (ss -lunp), or write http3: false in listeners", "UDP port %s is taken by another process, and HTTP/3 needs it", a)
 		}
 	}

@@ -17,12 +17,13 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// kubeconfig looks at the file, at the life of the credentials in it, and at the cluster behind it.
+// checkKubeconfig checks the kubeconfig's file permissions and the expiry of its credentials, and then the cluster that it points to.
 func (r *run) kubeconfig(ctx context.Context) {
 	file := r.Config.Kubeconfig
 	if file == "" {
 		return
 	}
+	// The daemon records the cluster's other API servers in this file, to fail over to them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
 	if r.endpointsOf != "" {
 		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsOf)
@@ -49,7 +50,7 @@ func (r *run) kubeconfig(ctx context.Context) {
 	r.cluster(ctx, working)
 }
 
-// newKubeconfig is the command that puts another kubeconfig in its place.
+// replaceKubeconfigCommand returns the command that installs a new kubeconfig with the right owner and mode.
 func (r *run) newKubeconfig() string {
 	owner := ""
 	if _, ok := account.Find(r.Host.Root, account.Daemon); ok {
@@ -58,9 +59,11 @@ func (r *run) newKubeconfig() string {
 	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (headgate bootstrap --out NEW makes one)"
 }
 
-// kubeconfigFiles looks who may read the kubeconfig and the files that it names.
+// checkKubeconfigFiles checks that the daemon can read the kubeconfig and the files that it refers to, and that other users cannot
+// read any file with a secret.
 func (r *run) kubeconfigFiles(file string, client *rest.Config) {
 	named := r.filesIn(file)
+	// The kubeconfig itself is a secret if it embeds a token, a private key or a password.
 	if client.BearerToken != "" && client.BearerTokenFile == "" || len(client.KeyData) > 0 && named.key == "" || client.Password != "" {
 		r.secretFile(file, "credentials")
 	} else if daemon, ok := r.daemon(); ok {
@@ -81,13 +84,13 @@ func (r *run) kubeconfigFiles(file string, client *rest.Config) {
 	}
 }
 
-// namedFiles are the paths of the files that a kubeconfig names besides the token. Inline data has none.
+// referencedFiles holds the paths of the key and certificate files that a kubeconfig refers to. Embedded data has no path.
 type namedFiles struct {
 	key  string
-	open []string // no secrets
+	open []string // certificates, which are not secret
 }
 
-// filesIn reads the current context of a kubeconfig that can be used.
+// filesReferencedBy returns the files of a kubeconfig's current context, or none if the kubeconfig is invalid.
 func (r *run) filesIn(kubeconfig string) namedFiles {
 	var n namedFiles
 	c, err := kubewatch.ReadKubeconfig(kubeconfig)
@@ -105,7 +108,7 @@ func (r *run) filesIn(kubeconfig string) namedFiles {
 	return n
 }
 
-// credentials says when they end. What a token holds beside is not looked at, and never shown.
+// checkCredentials reports when the client certificate and the token expire. It never shows any other content of a token.
 func (r *run) credentials(client *rest.Config) {
 	found := false
 	if len(client.CertData) > 0 {
@@ -151,7 +154,7 @@ func (r *run) certificate(client *rest.Config) {
 	r.expiry("client certificate", leaf.NotAfter, kubewatch.ExpiryNotice)
 }
 
-// expiry judges an end: it is worth a warning within that time before.
+// reportExpiry adds a failure if a credential has expired, and a warning if it expires within warnWithin.
 func (r *run) expiry(what string, end time.Time, within time.Duration) {
 	fix := r.newKubeconfig() + "; a running daemon takes it without a restart"
 	left := end.Sub(r.Host.Now())
