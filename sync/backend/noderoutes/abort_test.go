@@ -12,6 +12,8 @@ import (
 	"headgate/gateway/reach"
 )
 
+// When a node is unreachable, the proxy's outgoing connections that are retransmitting to it must be aborted. Idle connections,
+// connections to addresses that are not listed as unreachable, incoming connections, and connections of other users must survive.
 func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	l := started(t)
 	l.install(both()...)
@@ -21,10 +23,12 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11")
 	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
 	foreign, _ := l.connect(l.edge, l.node, "10.244.1.5")
+	// Give this socket to a user other than the proxy's.
 	raw, err := foreign.(*net.TCPConn).SyscallConn()
 	l.must(err)
 	l.must(raw.Control(func(fd uintptr) { l.must(unix.Fchown(int(fd), 4711, 4711)) }))
 
+	// Disconnect the node, and then write, so that these connections retransmit.
 	l.lan.Cut(t, l.node, "eth0")
 	for _, c := range []net.Conn{unlisted, incoming, foreign, stuck4, stuck6} {
 		_, err := c.Write([]byte("request"))

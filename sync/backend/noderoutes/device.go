@@ -14,11 +14,13 @@ import (
 	"headgate/vip/tcfilter"
 )
 
-// The bytes that VXLAN adds to a packet.
+// The bytes that VXLAN encapsulation adds to a packet over IPv4 and IPv6.
 const overhead4, overhead6 = 50, 70
 
-// ensureDevice returns the device of a tunnel, ready to send. One that cannot be configured is left in place: removing it would cause
-// an event, and the event another try.
+// ensureDevice returns the VXLAN device through which this host sends to the pods of an overlay network. It creates or recreates the
+// device if needed. underlay is the interface that carries the encapsulated packets.
+// A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt,
+// in an endless loop.
 func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkAttrs) (*device, error) {
 	name := id.name()
 	d := p.have.devices[name]
@@ -30,7 +32,7 @@ func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkA
 		d = nil
 	}
 	if d == nil {
-		// Without an address of our choice udev would set one a moment later, which flushes the neighbours.
+		// Choose a random, locally administered MAC address. Otherwise udev would set one shortly afterwards, which flushes the neighbour table.
 		mac := net.HardwareAddr{0x02, 5: 0}
 		_, _ = rand.Read(mac[1:]) // documented never to fail
 		link := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: int(id.vni), Port: int(id.port), SrcAddr: source.AsSlice()}
@@ -49,6 +51,7 @@ func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkA
 	return d, nil
 }
 
+// configureDevice sets the MTU, alias and ingress filter of a VXLAN device, and brings it up.
 func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error {
 	mtu := below.MTU - overhead4
 	if hostnet.Addr(link.SrcAddr).Is6() {
@@ -64,8 +67,8 @@ func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error 
 			return fmt.Errorf("set the alias: %w", err)
 		}
 	}
-	// A VXLAN device accepts frames from anybody, on all addresses of the host, and this host faces the internet. Nothing is lost: the nodes
-	// reply outside the tunnel.
+	// Drop everything that arrives through the tunnel. A VXLAN device accepts frames from any sender, and this host faces the internet.
+	// No traffic is lost, because nodes send their replies outside the tunnel.
 	if err := tcfilter.Add(k.raw, link.Index, tcfilter.DropAll()); err != nil {
 		return err
 	}

@@ -13,22 +13,23 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// The shortest prefixes that may be the pods of one node.
+// The shortest prefix lengths that are accepted as the pod network of one node.
 const minBits4, minBits6 = 12, 40
 
-// guard refuses routes that could cut this host off. The planner checks more, but it runs in the process that parses the cluster's
-// objects, and a stored route may meet another network after a reboot.
+// routeValidator rejects routes to pods that could cut this host off from the network.
+// The daemon already validates routes when it plans them. They are checked again here because the daemon parses untrusted cluster
+// objects, and because the host's network may have changed when a stored route is restored after a reboot.
 type guard struct {
 	host      reach.Host
 	links     map[string]*netlink.LinkAttrs
-	own       map[netip.Addr]bool // with the VIPs
-	protected []protected         // sorted
+	own       map[netip.Addr]bool // this host's addresses and the virtual IPs (VIPs)
+	protected []protected         // sorted by address
 }
 
 // protected is an address that no route may cover.
 type protected struct {
 	address netip.Addr
-	what    string
+	what    string // for error messages, such as "the default gateway"
 }
 
 func newGuard(s hostnet.State, vips, hosts []netip.Addr) *guard {
@@ -60,7 +61,7 @@ func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {
 	return links
 }
 
-// check returns the route's interface, or why the route must not or cannot be installed.
+// validate returns the route's interface, or an error if the route is unsafe or cannot be installed.
 func (g *guard) check(r reach.Route) (*netlink.LinkAttrs, error) {
 	if err := wellFormed(r); err != nil {
 		return nil, err
@@ -83,6 +84,7 @@ func (g *guard) check(r reach.Route) (*netlink.LinkAttrs, error) {
 	return link, nil
 }
 
+// checkNoConflict rejects a route that leads to this host itself, or that covers a protected address or a connected network.
 func (g *guard) harmless(r reach.Route) error {
 	if g.own[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
@@ -99,6 +101,7 @@ func (g *guard) harmless(r reach.Route) error {
 	return nil
 }
 
+// checkWellFormed runs the checks that do not depend on this host's network.
 func wellFormed(r reach.Route) error {
 	to := r.To.Addr()
 	shortest := minBits4
@@ -122,5 +125,6 @@ func wellFormed(r reach.Route) error {
 	return nil
 }
 
-// unicast also excludes 0.0.0.0/8 and ::/8, which holds IPv4 addresses that are written as IPv6.
+// isRoutableUnicast is stricter than IsGlobalUnicast: it also rejects zones, 0.0.0.0/8, and ::/8, which contains the IPv4-mapped
+// addresses.
 func unicast(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0 }

@@ -1,6 +1,7 @@
-// Package noderoutes keeps the kernel's routes to pods equal to a reach.Desired, and watches whether nodes answer on the link. The VIP
-// process runs the Keeper, which needs CAP_NET_ADMIN; the daemon talks to it through a Client. gateway/reach decides which routes
-// there should be. Routes outlive both processes, and those of others are never touched.
+// Package noderoutes installs the kernel's routes to pods, and monitors whether nodes respond to ARP or neighbour discovery.
+// The daemon decides which routes are needed (gateway/reach), and sends them through a Client to headgate's privileged VIP process.
+// That process runs the Reconciler, which needs CAP_NET_ADMIN.
+// The routes stay in the kernel when either process stops. Routes of other programs are never changed.
 package noderoutes
 
 import (
@@ -20,51 +21,54 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// Config is what a Keeper works with. All fields but VIPs are required.
+// Config configures a Reconciler. All fields except VIPs and ResetForwarded are required.
 type Config struct {
-	// File holds the desired routes over a reboot.
+	// File stores the desired routes, so that they can be restored after a reboot.
 	File string
-	// VIPs are never the source of a route, and no route may cover one.
+	// VIPs are the virtual IP addresses. A route must not use one as its source, or cover one.
 	VIPs []netip.Addr
 	// Hosts returns the addresses of the other edge hosts. No route may cover one.
 	Hosts func() []netip.Addr
-	// IsProxy reports whether the proxy may run as that user. Connections of others are never aborted.
+	// IsProxy reports whether the proxy may run as this user. Connections of other users are never aborted.
 	IsProxy func(uid int) bool
-	// LowerPriority is called when reach.Desired.LowerPriority changes or lapses.
+	// LowerPriority is called when the daemon's request to make this host a less preferred owner of VIPs changes or expires. why is empty
+	// if there is no such request.
 	LowerPriority func(ctx context.Context, why string)
 	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
-	// Rest is called between small pieces of work that may be many, from several goroutines.
+	// Rest is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
 	Rest func()
 	Log  *slog.Logger
 }
 
-// lease is how long all that is desired, except the routes, outlasts the last call of the daemon. A dead daemon cannot take it back.
+// desiredStateTTL is how long the desired state stays valid after the daemon's last request, because a dead daemon cannot withdraw it.
+// The routes themselves never expire.
 const lease = time.Minute
 
-// Keeper owns the routes of hostnet.Protocol in the network namespace in which it was made.
+// Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
+// compares the desired routes with the kernel's, and applies the differences.
 type Keeper struct {
 	config     Config
 	kernel     *kernel
 	events     *hostnet.Events
 	neighbours *neighbours
 	aborter    *aborter
-	unsaved    chan struct{} // capacity 1: only the newest state is saved
-	ended      chan struct{}
-	failing    bool // the last pass could not read the kernel
+	unsaved    chan struct{} // signals that desired must be saved; capacity 1
+	ended      chan struct{} // closed when Run returns
+	failing    bool          // the last pass failed
 
-	mu       sync.Mutex // guards the rest; slices and maps are replaced, never changed
+	mu       sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
 	desired  reach.Desired
-	received uint64 // how many the daemon has sent; 0: desired comes from the predecessor
-	applied  uint64 // received, as it was when the last complete pass began
-	contact  time.Time
+	received uint64    // number of desired states received from the daemon; while 0, the routes are inherited
+	applied  uint64    // the generation that the last completed pass has applied
+	contact  time.Time // time of the daemon's last request
 	host     hostnet.State
 	observed reach.Observed // Routes is nil before the first pass
-	version  string         // of observed
-	news     chan struct{}  // closed and replaced after each pass and each new verdict
+	version  string         // random ID that changes whenever observed does
+	news     chan struct{}  // closed and replaced after each pass, and when a neighbour's state changes
 }
 
-// New opens the sockets to the kernel and changes nothing. Close releases them.
+// New opens the netlink sockets, but changes nothing yet. Close releases them.
 func New(c Config) (*Keeper, error) {
 	kernel, err := openKernel(c.VIPs, c.Rest)
 	if err != nil {
@@ -88,7 +92,7 @@ func (k *Keeper) Close() {
 	k.aborter.socket.Close()
 }
 
-// Run keeps the routes until ctx ends, and leaves them in the kernel.
+// Run reconciles the routes until ctx is cancelled. It leaves them in the kernel when it returns.
 func (k *Keeper) Run(ctx context.Context) error {
 	defer close(k.ended)
 	g, ctx := errgroup.WithContext(ctx)
@@ -108,14 +112,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Observed returns the newest findings. It is safe for concurrent use.
+// Observed returns the latest state of the routes and neighbours. It is safe for concurrent use.
 func (k *Keeper) Observed() reach.Observed {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.observed
 }
 
-// set takes a new desired state and returns its number.
+// setDesired replaces the desired state, triggers a pass, and returns the new generation.
 func (k *Keeper) set(d reach.Desired) uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -127,7 +131,7 @@ func (k *Keeper) set(d reach.Desired) uint64 {
 	return k.received
 }
 
-// pass makes the kernel equal to what is desired.
+// reconcile runs one pass. stored are the routes from Config.File, which only the first pass may use.
 func (k *Keeper) pass(stored []reach.Route) error {
 	k.mu.Lock()
 	desired := k.desired
@@ -135,7 +139,8 @@ func (k *Keeper) pass(stored []reach.Route) error {
 	before := k.observed.Routes
 	k.mu.Unlock()
 	if before != nil && len(before)+len(desired.Routes)+len(desired.Watch) == 0 && !k.failing {
-		k.publish(desired.Routes, received, hostnet.State{}, before) // a host that needs no routes does not pay for listing them
+		// nothing is desired or installed, so skip reading the routing table
+		k.publish(desired.Routes, received, hostnet.State{}, before)
 		return nil
 	}
 	have, err := k.kernel.read()
@@ -152,8 +157,8 @@ func (k *Keeper) pass(stored []reach.Route) error {
 	return err
 }
 
-// inherit is what counts as desired until the daemon says otherwise. The kernel goes before the file: a predecessor that was killed
-// may not have saved its last change, and the proxy may depend on it.
+// inheritedRoutes returns the routes to keep until the daemon sends a desired state. An installed route takes precedence over a stored
+// one, because the previous process may have been killed before it saved a change that the proxy relies on.
 func inherit(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
 	var routes []reach.Route
 	for _, s := range installed {
@@ -167,6 +172,7 @@ func inherit(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) 
 	return routes
 }
 
+// publish records the result of a pass.
 func (k *Keeper) publish(routes []reach.Route, received uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -181,13 +187,14 @@ func (k *Keeper) publish(routes []reach.Route, received uint64, host hostnet.Sta
 	k.announce()
 }
 
-// announce wakes the calls that wait. The lock is held.
+// notifyWaiters wakes the HTTP requests that wait for a new state. The caller must hold k.mu.
 func (k *Keeper) announce() {
 	close(k.news)
 	k.news = make(chan struct{})
 }
 
-// untilLook is the time until the next look, because two looks must never follow each other at once.
+// timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close, because nodes
+// are declared dead by the number of checks without a reply.
 func untilLook() time.Duration {
 	wait := tick.Until(lookInterval)
 	if wait < lookInterval/2 {
@@ -196,7 +203,7 @@ func untilLook() time.Duration {
 	return wait
 }
 
-// watch follows the neighbours, the stuck connections and the request for a lower priority.
+// monitor periodically checks the neighbours, aborts stuck connections, and passes on the request for a lower priority.
 func (k *Keeper) watch(ctx context.Context) {
 	lowered := ""
 	for {

@@ -15,17 +15,19 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
+// podRoutesTable is the output of `ip route` for the IPv4 and IPv6 routes to the test node's pods. In these tests, "proto 171" marks
+// headgate's routes, and 4096 is their metric.
 const bothTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
 	"fd00:244:0:1::/64 via fd00:50::11 dev eth0 src fd00:50::2 metric 4096 pref medium"
 
-// writes counts the changes of our routes while do runs.
+// countRouteChanges returns how many times headgate's routes are changed in the kernel while do runs.
 func (l *lab) writes(do func()) int {
 	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
 	l.must(l.edge.Do(func() error {
 		return netlink.RouteSubscribeWithOptions(updates, done, netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
 	}))
 	do()
-	l.sh("ip route add blackhole 198.51.100.0/24 proto 99") // marks the end
+	l.sh("ip route add blackhole 198.51.100.0/24 proto 99") // the event of this dummy route tells the loop below to stop
 	count := 0
 	for u := range updates {
 		if u.Protocol == 99 {
@@ -50,6 +52,7 @@ func TestAddReplaceRemove(t *testing.T) {
 	}
 	l.awaitTable(bothTable)
 	l.podsAnswer()
+	// Routes must also be removable while their link has no carrier.
 	l.lan.Unplug(t, l.edge, "eth0")
 	l.until("linkdown", func() bool { return strings.Contains(l.table(), "linkdown") })
 	l.install()
@@ -83,7 +86,7 @@ func TestLeftoversGo(t *testing.T) {
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
 	l.startKeeper()
 	l.startClient()
-	l.reportsInstalled(route("10.244.9.0/24", "10.50.0.19")) // only the daemon knows that it is stale
+	l.reportsInstalled(route("10.244.9.0/24", "10.50.0.19")) // a complete route stays until the daemon sends the desired routes
 	l.install(both()...)
 	l.awaitTable(bothTable)
 	if links := l.sh("ip link"); strings.Contains(links, "hgvx") || !strings.Contains(links, "flannel.9") {
@@ -162,6 +165,8 @@ func TestBadFileCostsNoRoute(t *testing.T) {
 	l.must(err)
 }
 
+// The client must resend its desired state after the reconciler restarts. The test observes that through LowerPriority, which unlike
+// the routes is not stored, and which expires without the client.
 func TestClientOutlivesTheKeeper(t *testing.T) {
 	l := started(t)
 	l.install(both()...)

@@ -12,15 +12,15 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// Metric is that of all our routes. It is above the defaults of the kernel (0 and 1024), of DHCP clients and of routing daemons: their
-// route to the same destination exists beside ours, and wins.
+// Metric is the metric of all routes that headgate installs. It is higher than the defaults of the kernel (0 and 1024), of DHCP
+// clients and of routing daemons. So their route to the same destination can coexist with ours, and takes precedence.
 const Metric = 4096
 
-// kernel is the way to one network namespace. Reading needs no capability.
+// kernel holds the netlink sockets of one network namespace. Reading through them needs no capability.
 type kernel struct {
 	*hostnet.Reader
-	raw  *rawnetlink.Conn // for what the library cannot express
-	rest func()
+	raw  *rawnetlink.Conn // for requests that the Reader's netlink library does not support
+	rest func()           // called between the steps of long-running work, so that the process can pause
 }
 
 func openKernel(vips []netip.Addr, rest func()) (*kernel, error) {
@@ -38,10 +38,10 @@ func openKernel(vips []netip.Addr, rest func()) (*kernel, error) {
 
 func (k *kernel) close() {
 	k.Close()
-	_ = k.raw.Close() // each request was acknowledged
+	_ = k.raw.Close() // nothing can be lost, because every request was acknowledged
 }
 
-// contents is what the kernel has.
+// kernelState is a snapshot of the kernel's links, addresses and routes.
 type contents struct {
 	hostnet.State
 	devices map[string]*device // our VXLAN devices, by name
@@ -63,7 +63,8 @@ func (k *kernel) read() (contents, error) {
 	return c, nil
 }
 
-// routes translates our routes back into what was asked for. Incomplete ones are left out.
+// routes converts headgate's kernel routes back into the form in which the daemon requests them. It omits routes without a node or
+// source address.
 func (c contents) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
 	for _, own := range c.Own {
@@ -72,6 +73,7 @@ func (c contents) routes() map[netip.Prefix]reach.RouteState {
 			continue
 		}
 		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
+		// For a route through a tunnel, the node's address comes from the device's neighbour and forwarding tables.
 		if d := c.devices[r.Interface]; d != nil {
 			mac := d.macs[r.Via]
 			r.Via = d.nodes[mac]
@@ -85,7 +87,7 @@ func (c contents) routes() map[netip.Prefix]reach.RouteState {
 	return states
 }
 
-// Remove takes all our routes and tunnels out of the kernel and returns how many routes there were. No Keeper may run.
+// Remove deletes all of headgate's routes and tunnels, and returns the number of routes. It must not be called while a Reconciler runs.
 func Remove() (int, error) {
 	k, err := openKernel(nil, func() {})
 	if err != nil {

@@ -30,7 +30,8 @@ var (
 	prefix = netip.MustParsePrefix
 )
 
-// lab is an edge host and a node on one LAN. The node has the pod addresses 10.244.1.5 and fd00:244:0:1::5.
+// lab is the test network: an edge host and a Kubernetes node, as network namespaces on one LAN. The node has the pod addresses
+// 10.244.1.5 and fd00:244:0:1::5. The Reconciler manages the edge host's routes, and the test drives it through a Client.
 type lab struct {
 	*testing.T
 	lan        *netns.LAN
@@ -38,7 +39,7 @@ type lab struct {
 	dir        string
 	keeper     *Keeper
 	client     *Client
-	lowered    atomic.Value
+	lowered    atomic.Value // the last reason passed to Config.LowerPriority
 
 	stopKeeper, stopClient func()
 }
@@ -67,6 +68,7 @@ func (l *lab) must(err error) {
 	}
 }
 
+// runInBackground starts each of runs in a goroutine. stop cancels them, waits for them, and then calls cleanup.
 func (l *lab) background(after func(), runs ...func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(l.Context())
 	var all sync.WaitGroup
@@ -96,7 +98,7 @@ func (l *lab) startKeeper() {
 		})
 		return err
 	}))
-	// A new lock each time: a child that a parallel test has just forked may still hold the old one.
+	// Use a new lock file each time, because a child process that a parallel test has just forked may still hold the old lock.
 	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.keeper = k
@@ -137,11 +139,12 @@ func route(to, via string) reach.Route {
 	return r
 }
 
+// podRoutes returns the IPv4 and the IPv6 route to the node's pods.
 func both() []reach.Route {
 	return []reach.Route{route("10.244.1.0/24", "10.50.0.11"), route("fd00:244:0:1::/64", "fd00:50::11")}
 }
 
-// set waits until there is an outcome for exactly these routes.
+// setRoutes requests exactly these routes, and waits until each is reported as installed or failed.
 func (l *lab) set(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
 	l.Helper()
 	l.client.Set(reach.Desired{Routes: slices.Clone(routes)})
@@ -153,6 +156,7 @@ func (l *lab) set(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
 	return states
 }
 
+// install is like setRoutes, but requires every route to be installed. Without arguments, it removes all routes.
 func (l *lab) install(routes ...reach.Route) {
 	l.Helper()
 	l.set(routes...)
@@ -169,7 +173,7 @@ func (l *lab) reportsInstalled(routes ...reach.Route) {
 	}
 }
 
-// table is our routes as iproute2 prints them.
+// routeTable returns headgate's routes (protocol 171) as `ip route` prints them, on one line.
 func (l *lab) table() string {
 	l.Helper()
 	return strings.Join(strings.Fields(l.sh("ip -4 route show proto 171; ip -6 route show proto 171")), " ")
@@ -178,7 +182,7 @@ func (l *lab) table() string {
 func (l *lab) awaitTable(want string) {
 	l.Helper()
 	l.until("the routes "+want, func() bool {
-		time.Sleep(20 * time.Millisecond) // each look starts three processes
+		time.Sleep(20 * time.Millisecond) // poll slowly, because each call starts three processes
 		return l.table() == want
 	})
 }

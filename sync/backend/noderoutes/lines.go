@@ -13,28 +13,31 @@ import (
 )
 
 const (
-	// maxLines limits the routes and watched nodes of a document.
+	// maxLines limits the number of entries, such as routes and watched nodes, in one message.
 	maxLines     = 1 << 17
 	maxLineBytes = 1 << 14
 )
 
-// line is one line of JSON. Requests, answers and the file consist of them, because a real-time process can rest between lines,
-// but not within one large value.
+// line is one entry in the JSON Lines format in which the daemon and the VIP process exchange the desired and the observed routes. The
+// stored routes use the same format.
+// It is not a single JSON value, because the VIP process runs with real-time priority and must pause regularly. The functions below
+// call yield for that after each line.
 type line struct {
 	Route reach.Route `json:"route,omitzero"`
-	Error string      `json:"error,omitempty"` // of Route, in answers
+	Error string      `json:"error,omitempty"` // why Route is not installed; only in responses
 
-	Watch     netip.Addr      `json:"watch,omitzero"`
-	Neighbour reach.Neighbour `json:"neighbour,omitempty"` // of Watch, in answers
+	Watch     netip.Addr      `json:"watch,omitzero"`      // a node whose liveness is monitored
+	Neighbour reach.Neighbour `json:"neighbour,omitempty"` // the liveness of Watch; only in responses
 
-	Unreachable   netip.Prefix   `json:"unreachable,omitzero"`
-	Abandoned     netip.AddrPort `json:"abandoned,omitzero"`
-	LowerPriority string         `json:"lowerPriority,omitempty"`
+	Unreachable   netip.Prefix   `json:"unreachable,omitzero"`    // abort stuck connections to this network
+	Abandoned     netip.AddrPort `json:"abandoned,omitzero"`      // abort all connections to this endpoint
+	LowerPriority string         `json:"lowerPriority,omitempty"` // why this host should be less preferred for virtual IPs
 
-	// End marks the last line. Without it, a document that was cut off would remove routes.
+	// End marks the last line. Without it, a truncated message would look valid and would remove routes.
 	End bool `json:"end,omitempty"`
 }
 
+// writeLines writes each line that fill adds, followed by the end marker.
 func writeLines(w io.Writer, rest func(), fill func(add func(line))) error {
 	buffer := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffer)
@@ -46,6 +49,7 @@ func writeLines(w io.Writer, rest func(), fill func(add func(line))) error {
 	return cmp.Or(err, encoder.Encode(line{End: true}), buffer.Flush())
 }
 
+// readLines calls handle for each line up to the end marker.
 func readLines(r io.Reader, rest func(), take func(line)) error {
 	scanner := bufio.NewScanner(r)
 	scanner.Buffer(nil, maxLineBytes)

@@ -15,21 +15,23 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// Left alone, the kernel notices a dead neighbour after 30 s and more. Asked to probe, it sends three unicast requests and gives up
-// after 3 s. A node is asked at most 1.1 s after its last sign of life, and is dead 3.5 s later.
+// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and
+// gives up after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed, and is declared dead 3.5 s
+// later.
 const (
 	lookInterval = 500 * time.Millisecond
-	// fresh is how long a sign of life needs no check, in the kernel's 1/100 s. TCP traffic counts as one, so busy nodes are never asked.
+	// freshCentiseconds is how long after a confirmation a node needs no probe. TCP traffic confirms a neighbour, so busy nodes are never
+	// probed.
 	fresh = 60
-	// deadLooks is how many checks in a row without an answer make a node dead. The kernel receives the answers, so a starved process judges
-	// later, but not wrongly.
+	// deadAfterChecks is the number of consecutive checks without a reply after which a node is dead. The kernel receives the replies, so
+	// if this process lacks CPU time, detection is delayed but never wrong.
 	deadLooks = 7
 )
 
-// neighbours judges nodes by the kernel's neighbour table.
+// neighbourMonitor detects dead Kubernetes nodes on the local link, using the kernel's neighbour (ARP and NDP) table.
 type neighbours struct {
 	netlink *netlink.Handle
-	rest    func()
+	rest    func() // lets the process pause between nodes
 	log     *slog.Logger
 	nodes   map[place]node
 	warned  time.Time
@@ -41,13 +43,13 @@ type place struct {
 	address netip.Addr
 }
 
-// node is the result of the checks of one neighbour.
+// nodeLiveness is the state of one monitored node.
 type node struct {
 	verdict    reach.Neighbour
-	unanswered int // looks since it was asked, that one included
+	unanswered int // checks since probing began, including the check that started it
 }
 
-// look reads the table, has the kernel ask the nodes that are due, and returns the verdicts.
+// check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts.
 func (n *neighbours) look(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
 	var err error
 	if len(watch) == 0 {
@@ -95,7 +97,7 @@ func (n *neighbours) update(watch []netip.Addr, host hostnet.State) error {
 			request.LinkIndex, request.IP = at.link, address.AsSlice()
 			// EINVAL: the entry has failed or was flushed since the listing.
 			if failure := n.netlink.NeighSet(request); failure != nil && !errors.Is(failure, unix.EINVAL) {
-				next, err = node{}, cmp.Or(err, failure) // a node that was not asked is not dead
+				next, err = node{}, cmp.Or(err, failure) // a node that could not be probed must not count as dead
 			}
 		}
 		nodes[at] = next
@@ -104,7 +106,8 @@ func (n *neighbours) update(watch []netip.Addr, host hostnet.State) error {
 	return err
 }
 
-// interfaceOf names the working link on which another machine has the address; "" if there is none.
+// interfaceOf returns the interface that is up and directly connected to the address. It returns "" if there is none, or if the
+// address is this host's own.
 func interfaceOf(address netip.Addr, host reach.Host) string {
 	var best reach.Network
 	for _, n := range host.Networks {
@@ -118,12 +121,13 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 	return best.Interface
 }
 
-// next takes in the node's entry, which is zero if there is none. It also returns the request that makes the kernel ask, if one is due.
+// advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
+// returns the netlink request that starts it.
 func (n node) next(entry netlink.Neigh) (node, *netlink.Neigh) {
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	switch {
 	case entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0, entry.Flags&unix.NTF_EXT_LEARNED != 0, entry.FlagsExt != 0:
-		return node{}, nil // somebody else manages the entry
+		return node{}, nil // the entry is static, or another program manages it
 	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < fresh:
 		return node{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE:
@@ -133,7 +137,8 @@ func (n node) next(entry netlink.Neigh) (node, *netlink.Neigh) {
 	case entry.State == unix.NUD_PROBE:
 		return node{n.verdict, n.unanswered + 1}, nil
 	}
-	// Traffic turns FAILED into INCOMPLETE at once, so both count.
+	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
+	// kernel resolve the address again.
 	if n.unanswered >= deadLooks {
 		n.verdict = reach.NeighbourDead
 	}

@@ -12,11 +12,12 @@ import (
 	"headgate/gateway/reach"
 )
 
+// The reconciler reports whether the watched nodes respond to ARP or neighbour discovery.
 func TestNodeDiesAndReturns(t *testing.T) {
 	l := started(t)
 	l.sh("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
 	v4, v6 := addr("10.50.0.11"), addr("fd00:50::11")
-	// No verdict is possible on a static entry, on another network, and on this host.
+	// The last three addresses must get no verdict: one has a static entry, one is on another network, and one is this host's.
 	l.client.Set(reach.Desired{Watch: []netip.Addr{v4, v6, addr("10.50.0.12"), addr("10.51.0.11"), addr("10.50.0.2")}})
 	becomes := func(want reach.Neighbour) {
 		t.Helper()
@@ -35,16 +36,18 @@ func TestNodeDiesAndReturns(t *testing.T) {
 	if got := l.sh("ip neigh show 10.50.0.12"); !strings.Contains(got, "PERMANENT") {
 		t.Errorf("the static entry has become %q", got)
 	}
+	// If this host's own link is down, the node's state is unknown.
 	l.lan.Unplug(t, l.edge, "eth0")
 	becomes(reach.NeighbourUnknown)
 }
 
 func TestVerdicts(t *testing.T) {
+	// States of the kernel's neighbour entry, by letter. '-' is no entry, and 'r' is reachable but not confirmed recently.
 	entries := map[rune]netlink.Neigh{
 		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: fresh}, 'S': {State: unix.NUD_STALE},
 		'P': {State: unix.NUD_PROBE}, 'F': {State: unix.NUD_FAILED}, 'I': {State: unix.NUD_INCOMPLETE},
 	}
-	// One letter for each look. The verdicts are a(live), d(ead) and ?.
+	// Each letter of states is one periodic check. want has the verdict after each check: a (alive), d (dead) or ? (unknown).
 	for _, c := range []struct{ name, looks, want string }{
 		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
 		{"dies under traffic", "rPPPPPPI", "aaaaaaad"},

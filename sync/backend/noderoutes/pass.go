@@ -15,21 +15,23 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// pass is one comparison of the desired routes with the kernel. It writes only what differs, and adds before it removes.
+// reconcilePass makes the kernel's routes to pods match the desired routes, once. It writes only the differences, and adds new routes
+// before it removes old ones.
 type pass struct {
 	*kernel
-	have  contents
+	have  contents // the kernel's state at the start of the pass
 	guard *guard
 
-	own     map[netip.Prefix]*netlink.Route // ours with Metric
-	foreign map[netip.Prefix]bool           // others with Metric
+	own     map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
+	foreign map[netip.Prefix]bool           // destinations for which another program's route has our Metric
 	tunnels map[tunnelID]*tunnel
 
-	states                   map[netip.Prefix]reach.RouteState
+	states                   map[netip.Prefix]reach.RouteState // the outcome for each desired route
 	added, replaced, removed int
 }
 
-// apply notes the outcome for each route in states. The error is about something that could not be removed.
+// apply installs the routes, and records the outcome for each in p.states. It returns an error only if an obsolete route or tunnel
+// cannot be removed.
 func (p *pass) apply(routes []reach.Route) error {
 	p.index()
 	p.states = make(map[netip.Prefix]reach.RouteState, len(routes))
@@ -63,7 +65,8 @@ func (p *pass) index() {
 	}
 }
 
-// establishedFirst lets a working tunnel win against a newcomer that claims its hardware address or its device.
+// installedFirst moves the routes that are already installed to the front. So a working VXLAN route wins against a new route that
+// conflicts with its MAC address or its device.
 func (p *pass) establishedFirst(routes []reach.Route) []reach.Route {
 	if len(p.have.devices) == 0 {
 		return routes
@@ -85,7 +88,7 @@ func (p *pass) install(r reach.Route) error {
 	if err != nil {
 		return err
 	}
-	if p.foreign[r.To] { // replacing ours could hit that one
+	if p.foreign[r.To] { // RouteReplace could overwrite the other program's route
 		return fmt.Errorf("another route to %s has headgate's metric, %d: remove it or change its metric", r.To, Metric)
 	}
 	want := &netlink.Route{
@@ -115,7 +118,7 @@ func (p *pass) install(r reach.Route) error {
 	return nil
 }
 
-// sweepRoutes removes every route of ours but those that install has confirmed.
+// removeObsoleteRoutes removes each of our routes that this pass has not successfully installed or kept.
 func (p *pass) sweepRoutes() error {
 	var first error
 	for i, r := range p.have.Own {
@@ -124,7 +127,7 @@ func (p *pass) sweepRoutes() error {
 			continue
 		}
 		p.rest()
-		r.Flags = 0 // the kernel lists "linkdown", but does not accept it
+		r.Flags = 0 // the kernel reports the flag "linkdown", but rejects it in a request
 		if err := p.Netlink.RouteDel(&r); unlessGone(err) != nil {
 			first = cmp.Or(first, fmt.Errorf("remove the route to %s: %w", to, err))
 			continue
@@ -134,7 +137,7 @@ func (p *pass) sweepRoutes() error {
 	return first
 }
 
-// unlessGone drops the error of removing what is no longer there.
+// ignoreNotFound returns nil if the error says that the object to remove no longer exists.
 func unlessGone(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
 		return nil
@@ -142,7 +145,7 @@ func unlessGone(err error) error {
 	return err
 }
 
-// report logs what the pass changed, in at most two lines.
+// logChanges logs one line with the numbers of changed routes, and one about routes that have newly failed.
 func (p *pass) report(log *slog.Logger, before map[netip.Prefix]reach.RouteState) {
 	if p.added+p.replaced+p.removed > 0 {
 		log.Info("routes to pods changed", "added", p.added, "replaced", p.replaced, "removed", p.removed, "desired", len(p.states))

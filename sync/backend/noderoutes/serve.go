@@ -8,17 +8,19 @@ import (
 )
 
 const (
-	// Path is where the socket of the VIP process serves a Keeper.
+	// Path is the URL path, on the VIP process's Unix socket, at which the daemon manages the kernel's routes to pods.
 	Path = "/v1/routes"
 
-	// versionHeader identifies an answer. A GET with ?after=VERSION waits for another one, for pollLimit at most.
+	// versionHeader identifies the state in a response. A GET with ?after=VERSION is a long poll: it waits up to pollLimit for a
+	// different version.
 	versionHeader = "X-Headgate-Version"
-	// inheritedHeader is "true" until the process has received a desired state.
+	// inheritedHeader is "true" until this process has received a desired state. It tells the daemon that the process has restarted.
 	inheritedHeader = "X-Headgate-Inherited"
 	pollLimit       = 10 * time.Second
 )
 
-// ServeHTTP answers with what is observed. A PUT first replaces what is desired, and waits until that is applied.
+// ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
+// is applied.
 func (k *Keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var number uint64
 	switch r.Method {
@@ -44,10 +46,11 @@ func (k *Keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(inheritedHeader, strconv.FormatBool(k.received == 0))
 	k.mu.Unlock()
 	w.Header().Set("Content-Type", "application/jsonl")
-	_ = writeObserved(w, observed, k.config.Rest) // the client has left
+	_ = writeObserved(w, observed, k.config.Rest) // an error only means that the client has disconnected
 }
 
-// await waits until the desired state of that number is applied and the version is not known. It reports whether there is an answer.
+// awaitState waits until the given generation of the desired state is applied, and the observed version differs from knownVersion.
+// After pollLimit, it settles for the current state. It returns false if there is no state yet, or if the Reconciler has stopped.
 func (k *Keeper) await(ctx context.Context, number uint64, known string) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"headgate/internal/statefile"
 )
 
-// load returns the stored routes. A damaged file is reported and moved aside.
+// loadRoutes returns the routes to pods that were saved before the last restart or reboot. A damaged file is logged and moved aside.
 func (k *Keeper) load() []reach.Route {
 	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) { return readDesired(bytes.NewReader(text), k.config.Rest) })
 	if err != nil {
@@ -19,7 +19,8 @@ func (k *Keeper) load() []reach.Route {
 	return d.Routes
 }
 
-// keepSaved keeps the file equal to the desired routes. It has its own goroutine, so a slow disk delays no route.
+// saveLoop saves the desired routes whenever they change, and once more on shutdown. It runs in its own goroutine, so that a slow disk
+// does not delay route changes. saved is the file's initial content.
 func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
 	var retry <-chan time.Time
 	for last := false; !last; {
@@ -33,7 +34,7 @@ func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
 		routes := k.desired.Routes
 		received := k.received
 		k.mu.Unlock()
-		if received == 0 || slices.Equal(routes, saved) {
+		if received == 0 || slices.Equal(routes, saved) { // generation 0 means that the daemon has sent no routes yet
 			continue
 		}
 		err := k.save(routes)
@@ -42,7 +43,7 @@ func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
 			retry = nil
 			continue
 		}
-		if retry == nil {
+		if retry == nil { // log only the first of several failures
 			k.config.Log.Error("cannot store the routes; after a reboot they will be outdated until the daemon runs", "err", err)
 		}
 		retry = time.After(10 * time.Second)

@@ -15,13 +15,13 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// maxTunnels limits the devices, whose parameters come from Nodes. A cluster needs one for each family.
+// maxTunnels limits the number of VXLAN devices, because their parameters come from Node objects. A cluster needs one per address family.
 const maxTunnels = 4
 
-// deviceName marks a VXLAN device as ours.
+// deviceName matches the names of headgate's VXLAN devices.
 var deviceName = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
 
-// tunnelID is what the kernel allows one VXLAN device for.
+// tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each such combination.
 type tunnelID struct {
 	vni  uint32
 	port uint16
@@ -32,24 +32,25 @@ func (id tunnelID) name() string {
 	return fmt.Sprintf("%s%08x", hostnet.TunnelPrefix, crc32.ChecksumIEEE(fmt.Append(nil, id.vni, id.port, id.ipv6)))
 }
 
-// entries lead from a route's gateway to the hardware address of a node's VXLAN device, and from there to the node.
+// tunnelEntries are the two tables through which a VXLAN device finds the node for a route. The route's gateway maps to the MAC
+// address of the node's own VXLAN device, and that maps to the node's IP address.
 type entries struct {
-	macs  map[netip.Addr]string // the neighbour table
-	nodes map[string]netip.Addr // the forwarding database
+	macs  map[netip.Addr]string // the neighbour table: gateway to MAC address
+	nodes map[string]netip.Addr // the forwarding database: MAC address to node address
 }
 
 func newEntries() entries { return entries{map[netip.Addr]string{}, map[string]netip.Addr{}} }
 
-// device is one of our VXLAN devices as the kernel has it. Its alias is the name of the interface below it.
+// device is the current state of one of our VXLAN devices. Its alias holds the name of the underlying interface.
 type device struct {
 	*netlink.Vxlan
 	entries
 }
 
-// tunnel is a device that a pass needs.
+// tunnel is a device that the desired routes need, together with the entries that it should have.
 type tunnel struct {
 	device *device
-	err    error // why it cannot be used
+	err    error // set if the device could not be created or configured
 	wanted entries
 }
 
@@ -74,7 +75,8 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 	return d, nil
 }
 
-// join prepares the tunnel to a route's node. It returns the index of the device and the gateway for the route.
+// prepareTunnel sets up the device and its entries for a route. It returns the device's index and the gateway address for the kernel
+// route.
 func (p *pass) join(r reach.Route, below *netlink.LinkAttrs) (int, netip.Addr, error) {
 	mac, err := checkTunnel(r.Tunnel)
 	if err != nil {
@@ -93,7 +95,8 @@ func (p *pass) join(r reach.Route, below *netlink.LinkAttrs) (int, netip.Addr, e
 	if t.err != nil {
 		return 0, netip.Addr{}, t.err
 	}
-	// The gateway is only a key of the neighbour table. In IPv6 the kernel refuses a global one that another route covers.
+	// The gateway address only serves as a key in the neighbour table. For IPv6, derive a link-local address from the MAC address,
+	// because the kernel rejects a global gateway that another route covers.
 	gateway := r.To.Addr()
 	if id.ipv6 {
 		gateway = netip.AddrFrom16([16]byte{0xfe, 0x80, 10: mac[0], mac[1], mac[2], mac[3], mac[4], mac[5]})
@@ -108,12 +111,13 @@ func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 		return nil, fmt.Errorf("the VtepMAC %.32q is not a unicast Ethernet address", t.MAC)
 	case t.VNI >= 1<<24:
 		return nil, fmt.Errorf("the VNI %d has more than 24 bits", t.VNI)
-	case t.Port < 1024: // the device binds it
+	case t.Port < 1024: // the device binds this port, so a Node must not choose a privileged one
 		return nil, fmt.Errorf("the VXLAN port %d is below 1024", t.Port)
 	}
 	return mac, nil
 }
 
+// addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
 func (p *pass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
 	if other := cmp.Or(t.wanted.nodes[mac], node); other != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", other, mac)
@@ -139,7 +143,7 @@ func (p *pass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.
 }
 
 func (d *device) neighbour(ip netip.Addr, mac string) *netlink.Neigh {
-	hardware, _ := net.ParseMAC(mac) // it was printed from one
+	hardware, _ := net.ParseMAC(mac) // cannot fail, because mac was formatted from a valid address
 	return &netlink.Neigh{LinkIndex: d.Index, State: unix.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: hardware}
 }
 
@@ -150,7 +154,7 @@ func (d *device) forwarding(mac string, node netip.Addr) *netlink.Neigh {
 	return n
 }
 
-// sweepTunnels removes the devices and entries that no route has asked for.
+// removeUnusedTunnels removes the devices and table entries that no desired route needs.
 func (p *pass) sweepTunnels() error {
 	wanted := map[string]entries{}
 	for id, t := range p.tunnels {

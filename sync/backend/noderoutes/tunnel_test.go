@@ -14,7 +14,8 @@ func tunnelled(to, via, mac string) reach.Route {
 	return r
 }
 
-// behindRouter puts the node on another network, with devices like flannel's, and returns the routes to its pods.
+// moveNodeBehindRouter moves the node to another subnet, and gives it VXLAN devices like flannel's. It returns the tunnel routes to
+// its pods.
 func (l *lab) behindRouter() []reach.Route {
 	router, far := netns.New(l), netns.NewLAN(l)
 	l.lan.Join(l, router, "eth0", prefix("10.50.0.1/24"), prefix("fd00:50::1/64"))
@@ -34,9 +35,11 @@ func (l *lab) behindRouter() []reach.Route {
 
 var device4 = tunnelID{1, 8472, false}.name()
 
+// This test follows VXLAN routes through an update, repair after damage, a restart and removal.
 func TestTunnel(t *testing.T) {
 	l := started(t)
 	routes := l.behindRouter()
+	// Start with a wrong node address and a wrong MAC address. The correct routes must replace their entries.
 	l.install(tunnelled("10.244.1.0/24", "10.51.0.77", "02:00:00:00:00:04"), tunnelled("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:77"))
 	l.install(routes...)
 	l.podsAnswer()
@@ -55,7 +58,7 @@ func TestTunnel(t *testing.T) {
 	l.stopClient()
 	l.stopKeeper()
 	l.startClient()
-	l.reportsInstalled(routes...) // read from the kernel
+	l.reportsInstalled(routes...) // without a reconciler, the client reads the routes from the kernel
 	if n := l.writes(func() {
 		l.startKeeper()
 		l.until("the first pass", func() bool { return l.keeper.Observed().Installed(routes[1]) })

@@ -6,15 +6,18 @@ import (
 	"headgate/gateway/reach"
 )
 
-// journal logs what has changed from one plan to the next.
+// changeLogger logs when this host gains or loses its network path to the pods of a node. A reach.Way is the kind of such a path, for
+// example a direct route or a tunnel.
 type journal struct {
 	log    *slog.Logger
-	frozen bool
+	frozen bool // most nodes were unreachable at the last call of logFreeze
 	last   map[subject]reach.Way
 }
 
 type subject struct{ node, family string }
 
+// logFreeze logs when the planner freezes or resumes. It freezes if most nodes become unreachable at once, because the fault is then
+// probably this host's. why is empty while it is not frozen.
 func (j *journal) freeze(why string) {
 	switch {
 	case why != "" && !j.frozen:
@@ -25,6 +28,8 @@ func (j *journal) freeze(why string) {
 	j.frozen = why != ""
 }
 
+// logWayChanges logs each node and address family whose way has changed since the last call. A node can be listed several times. It
+// counts as unreachable if any of its entries is down.
 func (j *journal) ways(p *reach.Planner) {
 	next := make(map[subject]reach.Way, len(j.last))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {
@@ -32,16 +37,16 @@ func (j *journal) ways(p *reach.Planner) {
 		switch {
 		case state == reach.Down:
 			next[s] = reach.WayNone
-		case next[s] != "":
+		case next[s] != "": // an earlier entry has already decided
 		case state == reach.Up:
 			next[s] = way
-		default:
+		default: // not known yet, so keep the previous way
 			next[s] = j.last[s]
 		}
 	})
 	for s, way := range next {
-		switch way { // all others are ways that work
-		case j.last[s]:
+		switch way {
+		case j.last[s]: // unchanged
 		case reach.WayNone:
 			j.log.Warn("pods of a node are not reached: see headgate reach", "node", s.node, "family", s.family)
 		default:

@@ -1,5 +1,6 @@
-// Package podreach keeps routes and probes equal to what gateway/reach plans, and brings their results back to it. The reconcile loop
-// calls Plan in each pass, so that peers and routes always follow from the same plan. The package decides nothing.
+// Package podreach connects the planner in gateway/reach, which decides how this host reaches pods, to the real network. It requests
+// the routes and probes that a plan asks for, and feeds their results into the next plan. It makes no decisions itself.
+// The daemon calls Plan in each reconcile pass, so that the proxy's endpoints and the kernel's routes always come from the same plan.
 package podreach
 
 import (
@@ -20,21 +21,21 @@ import (
 	"headgate/sync/backend/noderoutes"
 )
 
-// With these, a blocked way is noticed 3.4 s after the next probe is due. The time-out leaves room for one retransmitted SYN.
+// With these values, a blocked network path is noticed 3.4 s after its next probe is due. The timeout allows for one retransmitted SYN.
 const (
 	probeTimeout = 1200 * time.Millisecond
-	probeFall    = 2
+	probeFall    = 2 // consecutive failed probes that mark a path as down
 )
 
-// Config is what a Keeper works with.
+// Config configures a Manager.
 type Config struct {
-	Socket        string // of the VIP process
+	Socket        string // Unix socket of the privileged VIP process, which installs the routes
 	VIPs          []netip.Addr
 	ProbeInterval time.Duration
 	Log           *slog.Logger
 }
 
-// Keeper ties the planner to the host's network, the prober and the VIP process. It is safe for concurrent use.
+// Manager connects the planner to the host's network, the probers and the VIP process. It is safe for concurrent use.
 type Keeper struct {
 	host     *hostnet.Watcher // nil if the network cannot be read
 	hostErr  error
@@ -42,19 +43,19 @@ type Keeper struct {
 	prober   *nodeprobe.Prober
 	services *nodeprobe.Services
 	changed  chan struct{} // capacity 1: changes coalesce
-	// idle is set while there are no nodes. The VIP process then matters only if it has routes.
+	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
 	idle atomic.Bool
 
 	mu       sync.Mutex // guards all below
 	planner  *reach.Planner
 	plan     reach.Plan
-	aborting []netip.Prefix // what was unreachable in the plan that was applied last
-	applied  *reach.Table   // the last one that the proxy got
-	timer    *time.Timer
+	aborting []netip.Prefix // the unreachable networks of the last plan that the proxy has received
+	applied  *reach.Table   // the table of that plan
+	timer    *time.Timer    // signals Changed when the plan asks to be recomputed
 	journal  journal
 }
 
-// New makes a Keeper. If the host's network cannot be read, that is logged and endpoints are used as they are.
+// New returns a Manager. If the host's network cannot be read, it logs that and plans nothing, so the proxy uses all endpoints unchanged.
 func New(c Config) *Keeper {
 	k := &Keeper{changed: make(chan struct{}, 1), planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}, journal: journal{log: c.Log}}
 	k.idle.Store(true)
@@ -67,7 +68,7 @@ func New(c Config) *Keeper {
 	return k
 }
 
-// Run watches and probes until ctx ends. The routes stay.
+// Run watches the network and runs the probes until ctx is cancelled. The routes stay in the kernel afterwards.
 func (k *Keeper) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.routes.Run(ctx) })
@@ -84,7 +85,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Changed signals that another plan is due.
+// Changed signals that Plan should be called again.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed }
 
 func (k *Keeper) signal() { wakeup.Send(k.changed) }
@@ -95,7 +96,8 @@ func (k *Keeper) routesChanged() {
 	}
 }
 
-// Plan completes in with what was observed, plans, and asks for the routes and probes of the plan. It does not block.
+// Plan adds the observed network state and probe results to the input, and computes a new plan. It requests that plan's routes and
+// probes without waiting for them.
 func (k *Keeper) Plan(in reach.Input) reach.Plan {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -132,8 +134,8 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 	return k.plan
 }
 
-// ProbeServices replaces the paths that are probed, and returns the verdicts that are problems. Nothing is probed without Nodes, or while
-// this host has lost most of them, because every Service would look blocked then.
+// ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
+// while this host cannot reach most of them, because every Service would then look blocked.
 func (k *Keeper) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -145,10 +147,11 @@ func (k *Keeper) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT
 	return k.services.Failing()
 }
 
-// ServiceVerdicts returns what the probes of all Services have shown.
+// ServiceVerdicts returns the probe results of all Services.
 func (k *Keeper) ServiceVerdicts() []reach.ServiceVerdict { return k.services.Verdicts() }
 
-// Applied notes that the proxy has the peers of the last plan.
+// Applied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
+// aborted.
 func (k *Keeper) Applied() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -159,8 +162,8 @@ func (k *Keeper) Applied() {
 	}
 }
 
-// abortingOnly limits d.Unreachable to a sorted list. A request that is aborted before the proxy has the new peers would
-// be retried on the old ones.
+// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list allowed. Connections to these networks
+// get aborted. If that happened before the proxy had the new endpoints, it would retry the requests on the old ones.
 func abortingOnly(d reach.Desired, allowed []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(allowed, p, netip.Prefix.Compare)
@@ -169,21 +172,21 @@ func abortingOnly(d reach.Desired, allowed []netip.Prefix) reach.Desired {
 	return d
 }
 
-// Waiting reports whether the last plan lacks first results.
+// Waiting reports whether the last plan is still waiting for the first results of probes or routes.
 func (k *Keeper) Waiting() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.plan.Waiting
 }
 
-// Summary counts ways and routes.
+// Summary returns counts of the network paths and routes to nodes.
 func (k *Keeper) Summary() reach.Summary {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.planner.Summary()
 }
 
-// Report describes the nodes.
+// Report describes how each node's pods are reached.
 func (k *Keeper) Report() reach.Report {
 	k.mu.Lock()
 	defer k.mu.Unlock()

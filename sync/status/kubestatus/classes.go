@@ -6,6 +6,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
+// parseClassAddresses converts the configured addresses of each IngressClass into entries of an Ingress status.
 func parseClassAddresses(byClass map[string][]string) (map[string][]networkingv1.IngressLoadBalancerIngress, error) {
 	parsed := map[string][]networkingv1.IngressLoadBalancerIngress{}
 	for class, list := range byClass {
@@ -18,7 +19,8 @@ func parseClassAddresses(byClass map[string][]string) (map[string][]networkingv1
 	return parsed, nil
 }
 
-// addressesOf returns what belongs into the status of an Ingress of a class. It is called with w.mu held.
+// addressesOf returns the addresses to publish for an IngressClass: its own if it has any, and otherwise the default ones. The caller
+// must hold w.mu.
 func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIngress {
 	if own := w.ofClass[class]; len(own) > 0 {
 		return own
@@ -26,7 +28,8 @@ func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIng
 	return w.addresses
 }
 
-// isOurs reports whether a status holds the addresses of any of our classes. It is called with w.mu held.
+// isOurs reports whether an Ingress status lists exactly the addresses that headgate publishes, by default or for any class. The
+// caller must hold w.mu.
 func (w *Writer) isOurs(status []networkingv1.IngressLoadBalancerIngress) bool {
 	for _, own := range w.ofClass {
 		if sameAddresses(status, own) {

@@ -12,10 +12,11 @@ import (
 	"headgate/internal/tick"
 )
 
-// Election is the Writer's election, for other work that one host of a group does in a cluster. All fields are required.
+// Election elects one of several edge hosts through a Kubernetes Lease, for work that only one host should do. It uses the same
+// mechanism as the status Writer. All fields are required.
 //
-// It does not release the Lease at the end, so an API server that hangs cannot delay a shutdown. A process that returns with the same
-// Identity continues its term.
+// It does not release the Lease when it stops, so an unresponsive API server cannot delay a shutdown. A process that restarts with the
+// same Identity remains the leader.
 type Election struct {
 	// Client may return nil while there is no connection.
 	Client   func() kubernetes.Interface
@@ -51,7 +52,7 @@ func (e Election) Run(ctx context.Context) {
 			e.Fault(err)
 		}
 	})
-	var mu sync.Mutex // orders the calls of Leads: client-go may report the start of a term after its end
+	var mu sync.Mutex // serializes the calls of Leads: client-go may report the start of leadership after its end
 	config.Callbacks.OnStartedLeading = func(term context.Context) {
 		mu.Lock()
 		defer mu.Unlock()

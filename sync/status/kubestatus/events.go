@@ -20,64 +20,65 @@ import (
 const (
 	reportingController = "headgate.io/gateway"
 	action              = "Serve"
-	// resolved is the Reason of the Normal Event for a Problem that is over.
+	// reasonResolved is the reason of the Normal Event that reports the end of a problem.
 	resolved problem.Reason = "Resolved"
 
-	// noteLimit and instanceLimit are the API server's (events.k8s.io/v1, in bytes).
+	// The API server's limits, in bytes, for the fields note and reportingInstance of an events.k8s.io/v1 Event.
 	noteLimit     = 1024
 	instanceLimit = 128
 
-	// retention is how long a resolved Problem is remembered, so that its return is counted on the same Event. The API server keeps Events as
-	// long by default.
+	// retention is how long a resolved problem is remembered, so that a recurrence increments the count of its existing Event. It equals
+	// the API server's default lifetime of Events.
 	retention = time.Hour
 )
 
-// noteKey is what makes a Problem the same Problem.
+// eventKey identifies a problem by its object, reason and message.
 type noteKey struct {
 	uid     string
 	reason  problem.Reason
 	message string
 }
 
-// note is a current or recently resolved Problem, or its resolution.
+// trackedEvent is the local state of one Kubernetes Event. It is either a Warning about a problem (a mistake that headgate has found
+// in an object), or a Normal Event that reports the problem as resolved.
 type note struct {
 	key      noteKey
 	object   problem.Object
-	about    problem.Reason // of the Problem, also in its resolution
+	about    problem.Reason // the problem's reason, even if key.reason is reasonResolved
 	kind     string         // corev1.EventTypeNormal or EventTypeWarning
-	times    int            // how often it began, as far as we know
-	reported int            // the value of times that an Event reports
-	gone     time.Time      // when it ended; zero while it is there
+	times    int            // how many times this host has seen the problem begin
+	reported int            // the value of occurrences when the Event was last written
+	gone     time.Time      // when the problem ended; zero while it lasts
 
-	name string   // of its Event, for job; "" before the first
-	seen sighting // of its Event; zero while nothing is known of it
+	name string   // cached name of the Event; empty until a write is first queued
+	seen sighting // the last known state of the Event in the cluster; zero if unknown
 }
 
-// ofThisHost reports whether the host that holds the Lease may be unable to see the Problem, so that this host has to write the Event. Each
-// host probes from its own address, and only the owner of a service address can probe from that.
+// isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
+// applies to the results of probes: each host probes from its own address, and from the load balancer addresses that it holds.
 func (n *note) ofThisHost() bool {
 	return n.about == problem.PodsBlocked || n.about == problem.PodsSilent
 }
 
-// notes track what there is to report. Every host keeps them. An Event's name is derived from its content, so a new leader's attempt to create
-// an existing one changes nothing.
+// eventTracker tracks the Events that should exist. Every host runs one, although mostly only the leader writes. An Event's name is
+// derived from its content, so a new leader creates no duplicates.
 type notes struct {
-	current map[noteKey]*note
-	ends    map[noteKey]*note // Normal Events for what is over
-	period  time.Duration     // after which the Event of a lasting Problem is written again
+	current map[noteKey]*note // Warnings for current and recently resolved problems
+	ends    map[noteKey]*note // Normal Events for resolved problems
+	period  time.Duration     // how often the Event of a lasting problem is refreshed
 }
 
 func newNotes() *notes {
 	return &notes{current: map[noteKey]*note{}, ends: map[noteKey]*note{}, period: longestPeriod}
 }
 
-// update takes the Problems of a pass in.
+// update compares the current problems with the tracked ones, and records which have begun, recurred or ended.
 func (n *notes) update(d *Desired, now time.Time) {
 	present := map[noteKey]bool{}
-	still := map[noteKey]bool{} // object and reason only
+	still := map[noteKey]bool{} // like present, but without the messages
 	for _, p := range d.Problems {
 		if p.Object.UID == "" {
-			continue // of a manifest: there is no object to put an Event on
+			continue // the object comes from a manifest file, so it cannot have Events
 		}
 		key := noteKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
 		present[key] = true
@@ -97,8 +98,8 @@ func (n *notes) update(d *Desired, now time.Time) {
 		case present[key]:
 		case one.gone.IsZero():
 			one.gone = now
-			// Report the resolution only if the Problem was reported, and the object has no other of its kind. markReported resolves one whose Event
-			// is being written right now.
+			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
+			// Warning is being written right now, markReported adds the resolution later.
 			if one.reported > 0 && !still[noteKey{key.uid, key.reason, ""}] {
 				n.end(one)
 			}
@@ -109,8 +110,8 @@ func (n *notes) update(d *Desired, now time.Time) {
 	n.forgetEnds(d.Snapshot, now)
 }
 
-// markReported notes that the Event has been written for the nth occurrence. It returns true if the Problem was resolved meanwhile, which must be
-// reported.
+// markReported records that an Event has been written with this number of occurrences. If the problem was resolved while its first
+// Event was being written, it adds the resolution and returns true.
 func (n *notes) markReported(one *note, times int) bool {
 	first := one.reported == 0
 	one.reported = max(one.reported, times)
@@ -126,7 +127,7 @@ func (n *notes) markReported(one *note, times int) bool {
 	return true
 }
 
-// forgetEnds drops what is old, or of objects that are gone.
+// pruneResolutions drops the resolutions that are older than retention, or whose object was deleted.
 func (n *notes) forgetEnds(s *snapshot.Snapshot, now time.Time) {
 	if len(n.ends) == 0 {
 		return
@@ -172,7 +173,7 @@ func (w *Writer) event(one *note) *eventsv1.Event {
 	}
 }
 
-// namespace is that of the Event.
+// namespace returns the namespace in which the Event is created.
 func (n *note) namespace() string {
 	if n.object.Namespace == "" {
 		return metav1.NamespaceDefault // where Events of cluster-scoped objects live
@@ -180,7 +181,7 @@ func (n *note) namespace() string {
 	return n.object.Namespace
 }
 
-// eventName is the same on every host. It stays a DNS subdomain of at most 240 bytes, which leaves room for a suffix.
+// eventName returns a name that is the same on every host. It is a DNS subdomain of at most 240 bytes, which leaves room for a suffix.
 func (n *note) eventName() string {
 	hash := sha256.New()
 	for _, part := range []string{n.key.uid, string(n.key.reason), n.key.message} {
@@ -198,7 +199,7 @@ func regarding(o problem.Object) corev1.ObjectReference {
 	return corev1.ObjectReference{Kind: o.Kind, APIVersion: version, Namespace: o.Namespace, Name: o.Name, UID: types.UID(o.UID)}
 }
 
-// cut shortens to a number of bytes, between two characters.
+// truncate shortens s to at most limit bytes, including an ellipsis, without splitting a UTF-8 character.
 func cut(s string, limit int) string {
 	if len(s) <= limit {
 		return s
