@@ -20,14 +20,15 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// eventLab is a client, and an edge host that forwards port 80 of a VIP to a pod and serves port 81 itself.
+// eventLab tests that LimitEvents suppresses unneeded conntrack events, but keeps those that connection replication needs. It has a
+// client, a pod and a gateway host. The host forwards port 80 of its virtual IP address (VIP) to the pod, and serves port 81 itself.
 type eventLab struct {
 	*testing.T
 	client    *netns.Namespace
 	table     *conntrack.Table
 	listeners map[uint16]net.Listener // by the port of the VIP
 	events    *conntrack.Events
-	updates   *nfnetlink.Socket // without a filter
+	updates   *nfnetlink.Socket // receives all update events, without a filter
 }
 
 func lan(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
@@ -80,7 +81,7 @@ func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lan(1), port))); err != nil {
 			return err
 		}
-		return client.SetKeepAlive(false) // its packets would make up for a missing event
+		return client.SetKeepAlive(false) // keepalive packets could hide a missing event
 	}))
 	conn, err := l.listeners[port].Accept()
 	l.must(err)
@@ -90,7 +91,7 @@ func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 	return client, server
 }
 
-// await waits for a change of the client's connection.
+// awaitEvent waits until the kernel reports the wanted change for the client's connection.
 func (l *eventLab) await(client net.Conn, want conntrack.Change) {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), time.Minute)
@@ -103,7 +104,7 @@ func (l *eventLab) await(client net.Conn, want conntrack.Change) {
 	}
 }
 
-// states are those of TCP that the kernel has reported since the last call.
+// reportedStates returns the TCP states for which the kernel has sent events since the last call.
 func (l *eventLab) states() (all []uint64) {
 	const protoInfo, tcp, state = 4, 1, 1
 	l.must(l.updates.Drain(100, func(m nfnetlink.Message) { all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number()) }))
@@ -118,6 +119,7 @@ func closeInTurn(first, second *net.TCPConn) error {
 
 func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), conn.Close()) }
 
+// The end of a forwarded connection must be reported whichever side closes or resets it, but without the intermediate states.
 func TestEachEndOfAConnectionIsReported(t *testing.T) {
 	const synReceived, finWait, lastACK = 2, 4, 6
 	l := newEventLab(t)
@@ -171,7 +173,8 @@ func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
 	}
 }
 
-// A connection without a copy has no handshake on its new host, and may send nothing after its first packet.
+// After a failover, a connection that was not replicated reaches the new host without a handshake. Its first packet must cause an
+// event, because no further packet may follow. The test simulates this by deleting the conntrack entry.
 func TestAConnectionThatArrivesInMidStreamIsReported(t *testing.T) {
 	l := newEventLab(t)
 	client, pod := l.connect(80)

@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// inNamespace runs f on a thread of its own, where t.Fatal must not be called.
+// inNamespace runs f in a new network namespace, and passes it a function that runs a shell script there. f runs in another goroutine,
+// so it must not call t.Fatal.
 func inNamespace(t *testing.T, f func(shell func(string) string)) {
 	netns.Require(t)
 	check(t, netns.New(t).Do(func() error {
@@ -39,7 +40,16 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// variant has services of both families and transports, on an address and on all, whose settings are the bits of n.
+// serviceVariant returns four services: for IPv4 and IPv6, on one address and on the wildcard address. The bits of features select
+// their settings. Bits 8, 32 and 64 apply only to the services on one address.
+//
+//	1   22 backends instead of 2
+//	2   session affinity
+//	4   restricted source ranges
+//	8   served by a local process
+//	16  UDP instead of TCP
+//	32  direct server return
+//	64  direct server return without any nodes
 func variant(n int) map[forward.Key]*forward.Service {
 	all := map[forward.Key]*forward.Service{}
 	for i, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
@@ -64,11 +74,13 @@ func variant(n int) map[forward.Key]*forward.Service {
 	return all
 }
 
-// Each change, also one across a restart, must give what a start from nothing gives. nft must be able to save and load that.
+// Applying a series of changes must leave the same rules as applying only the last state to an empty kernel. Each series starts as a
+// new process, on top of the previous series' rules. nft must also be able to save the resulting rules and load them again.
 func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file, n := filepath.Join(t.TempDir(), "settings"), &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
+		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		run := func(variants ...int) []string {
 			r, err := Open(file, func() {})
 			if check(t, err); err != nil {
@@ -79,7 +91,8 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 			for _, v := range variants {
 				check(t, r.Apply(variant(v), n))
 			}
-			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet) // it remembers earlier services
+			// Exclude this set from the comparison, because it deliberately keeps the addresses of earlier services.
+			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet)
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
 		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}, {32, 39}, {39, 0}, {54}, {0, 64}, {0}} {
@@ -93,7 +106,9 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	})
 }
 
-// vip/drain goes on with an address after its process has lost the port, and after a restart.
+// keptSet lists the addresses whose connections vip/drain may be draining. It must include the addresses in vip/drain's own table
+// after a restart (192.0.2.2 and .3), and the configured VIP (.4). An address that a local process has served (.1) must stay in it
+// afterwards.
 func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
@@ -106,16 +121,16 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		defer r.Close()
 		n := &Network{Pooled: []netip.Addr{lan(1), lan(2), lan(3)}, VIPs: []netip.Addr{lan(4)}}
 		const local = 8
-		for _, step := range [][2]int{{0, 3}, {local, 4}, {0, 4}} {
-			check(t, r.Apply(variant(step[0]), n))
-			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step[1] {
-				t.Errorf("variant %d: want %d addresses in %s", step[0], step[1], got)
+		for _, step := range []struct{ features, wantCount int }{{0, 3}, {local, 4}, {0, 4}} {
+			check(t, r.Apply(variant(step.features), n))
+			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step.wantCount {
+				t.Errorf("variant %d: want %d addresses in %s", step.features, step.wantCount, got)
 			}
 		}
 	})
 }
 
-// Kernels before 6.17 have only the global switch.
+// Before Linux 6.17, IPv6 forwarding can only be enabled globally. Doing so must not change the settings of the individual interfaces.
 func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 	inNamespace(t, func(shell func(string) string) {
 		const settings = "cd /proc/sys/net/ipv6/conf; grep . */forwarding */accept_ra"
@@ -130,7 +145,7 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 			}
 		}
 		if check(t, setSysctl("ipv6/conf/all/forwarding", "1")); s.needed(g, links).All {
-			t.Error("a router is restricted")
+			t.Error("forwarding is still restricted, although the administrator has enabled it")
 		}
 	})
 }

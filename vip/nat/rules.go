@@ -11,20 +11,24 @@ import (
 	"headgate/vip/drain"
 )
 
-// The sets of a table. The last four are keyed by address, protocol and port; with anyAddress appended, by protocol and port.
+// These are the sets and maps of the table that forwards TCP and UDP services. Each service has two chains: "screen" filters and
+// counts every packet, and "pick" chooses the backend for a new connection.
+//
+// The four names from serviceSet to pickMap are keyed by address, protocol and port. With the suffix anyAddress, they hold the
+// services on the wildcard address, keyed by protocol and port.
 const (
-	pooledSet   = "service_addresses"
-	sharedSet   = "shared_addresses"   // service addresses and VIPs
-	keptSet     = "kept_addresses"     // those of them whose packets vip/drain may send to another host
-	hardwareSet = "hardware_addresses" // of the host's interfaces
-	serviceSet  = "services"           // the keys of both maps: before Linux 6.5, a rule cannot use a map as a set
-	kernelSet   = "in_kernel"
-	screenMap   = "screens"
-	pickMap     = "picks"
+	pooledSet   = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
+	sharedSet   = "shared_addresses"   // all VIPs, pooled or configured
+	keptSet     = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
+	hardwareSet = "hardware_addresses" // the MAC addresses of the host's interfaces
+	serviceSet  = "services"           // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
+	kernelSet   = "in_kernel"          // services that the kernel forwards, as opposed to a local process
+	screenMap   = "screens"            // jumps to a service's chain "screen"
+	pickMap     = "picks"              // jumps to a service's chain "pick"
 	anyAddress  = "_any"
 )
 
-// The counters of a table; Totals explains them.
+// These are the names of the table's global counters. The type Totals explains their meanings.
 const (
 	unprotectedCounter = "unprotected"
 	uncopiedCounter    = "uncopied"
@@ -36,7 +40,7 @@ const (
 const (
 	forwardChain = "forward"
 	lowestPort   = drain.LowestPort
-	// afterConntrack is the first priority at which a request can be told from a reply to the same port.
+	// afterConntrack is the first priority after connection tracking, which distinguishes requests from replies to the same port.
 	afterConntrack = -199
 )
 
@@ -54,7 +58,7 @@ func (t *table) hook(name string, kind nftables.ChainType, hook *nftables.ChainH
 	return t.chain(&nftables.Chain{Name: name, Type: kind, Hooknum: hook, Priority: &priority})
 }
 
-// writeFrame writes all that does not depend on the services. Sets and counters that exist keep their content.
+// writeBase writes the sets, counters and chains that do not depend on the services. Existing sets and counters keep their contents.
 func (t *table) writeFrame() {
 	t.conn.AddTable(t.table)
 	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.address})
@@ -80,7 +84,8 @@ func (t *table) writeFrame() {
 	t.writeInput()
 }
 
-// listInherited fills serviceSet with the services that the kernel has. Release 0.2 does not keep that set.
+// addInheritedServices fills serviceSet with the services that a previous process has left in the kernel. Release 0.2 did not maintain
+// that set.
 func (t *table) listInherited() {
 	elements := map[string][]nftables.SetElement{}
 	for k := range t.services {
@@ -92,7 +97,8 @@ func (t *table) listInherited() {
 	}
 }
 
-// toService goes on in the chain of the service that is the given end of the packet.
+// dispatchToService adds the rules that look up the packet's source or destination in a verdict map, and go to the service's chain. A
+// wildcard service matches all local addresses except for loopback and pooled addresses. condition may be nil.
 func (t *table) toService(rule func(...part), e end, name string, when part) {
 	rule(when, dispatch(t.key(e), name))
 	notLoopback := compare(part{&expr.Payload{
@@ -102,19 +108,21 @@ func (t *table) toService(rule func(...part), e end, name string, when part) {
 		dispatch(portKey(e, first), name+anyAddress))
 }
 
-// yield leaves a port on the host's own addresses to a program that listens there: a service on port 22 must not take SSH away.
+// preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
+// 22 must not take that port away from SSH.
 func (t *table) yield(rule func(...part)) {
 	for _, inKernel := range []part{in(t.key(destination), kernelSet), in(portKey(destination, first), kernelSet+anyAddress)} {
 		rule(inKernel, notIn(t.ip(destination, first), sharedSet), hasSocket(), accept())
 	}
 }
 
-// mayBeReply matches TCP packets that could be a peer's, if they go to a shared address.
+// mayBeReply matches TCP packets to a port in the NAT source range. If they are addressed to a VIP, they may be replies from a backend.
 func mayBeReply() part {
 	return append(protocol(unix.IPPROTO_TCP), compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...)...)
 }
 
-// writeExemption hides forwarded packets from vip/drain, which would send them to the previous owner because they have no socket.
+// writeExemption marks the packets that the kernel forwards, so that vip/drain ignores them. They have no local socket, so vip/drain
+// would otherwise send them to the VIP's previous owner.
 func (t *table) writeExemption() {
 	rule := t.hook("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	rule(notIn(t.ip(destination, first), keptSet), accept())
@@ -124,7 +132,7 @@ func (t *table) writeExemption() {
 	rule(mayBeReply(), mark(drain.Exempt))
 }
 
-// writeMarks clears the marks that were meant for vip/drain, and sets those for routing rules.
+// writeMarks writes the chains that clear the packet marks for vip/drain, and then set the marks for routing rules.
 func (t *table) writeMarks() {
 	rule := t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
 	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), keptSet), mark(0))
@@ -133,13 +141,15 @@ func (t *table) writeMarks() {
 
 const markBits = drain.Exempt | drain.Foreign
 
-// mark sets our bits of the packet mark.
+// setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
 func mark(bits uint32) part {
 	return append(masked(meta(expr.MetaKeyMARK, first), native(^markBits), native(bits)), &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true})
 }
 
+// writeScreen writes the base chains that pass each packet to its service's chain "screen", and that handle packets without a service.
 func (t *table) writeScreen() {
-	// A peer's packet may be ahead of the copy of its connection. The host would answer it with a reset.
+	// After a failover, a backend's packet may arrive before the connection's conntrack entry has been replicated. Drop it, because the
+	// host would otherwise respond with a reset.
 	rule := t.chain(&nftables.Chain{Name: "stray"})
 	rule(hasSocket(), accept())
 	rule(drop())
@@ -153,7 +163,8 @@ func (t *table) writeScreen() {
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
 	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
-	// A process may listen on the address itself: at any port of a service address, and at the port of a service on a configured VIP.
+	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
+	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
 	for _, listens := range []part{in(t.ip(destination, first), pooledSet), in(t.key(destination), serviceSet)} {
 		rule(unknown, syn(expr.CmpOpNeq), listens, notIn(t.key(destination), kernelSet), in(t.ip(destination, first), keptSet), mark(drain.Foreign))
 	}
@@ -168,7 +179,8 @@ func (t *table) writeScreen() {
 	t.toService(rule, source, screenMap, reply())
 }
 
-// writeClosed refuses no connection while services are still being written: its port may be about to open.
+// writeClosed writes the chain for the closed ports of pooled addresses. While the services are still being loaded, it drops a SYN
+// instead of sending a reset, because the port may be about to open.
 func (t *table) writeClosed() {
 	rule := t.chain(&nftables.Chain{Name: "closed"})
 	rule(protocol(t.icmp), accept())
@@ -178,8 +190,9 @@ func (t *table) writeClosed() {
 	rule(drop())
 }
 
+// writeTranslation writes the base chains that pass new connections to their service's chain "pick".
 func (t *table) writeTranslation() {
-	// The host's own port forwardings go first.
+	// The priority lets the host's own port forwarding rules run first.
 	rule := t.hook("pick", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+20)
 	rule(local(destination, expr.CmpOpNeq), accept())
 	t.yield(rule)
@@ -193,16 +206,16 @@ func (t *table) writeTranslation() {
 	rule(state(expr.CtStateBitNEW), ours(), count(passedCounter))
 }
 
-// writeSource chooses the source address that peers see. It goes before a masquerade rule of the host, which would bind all connections
-// to this host.
+// writeSource writes the chain that chooses the NAT source. It uses the VIP where backends can reply to it, and the host's address
+// otherwise. It runs before any masquerade rule of the host, which would tie all connections to this host.
 func (t *table) writeSource(returns []Return) {
 	rule := t.hook("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	service := ct(expr.CtKeyDST)
 	masquerade := part{&expr.Masq{}}
 	t.report(rule, openEvents, ours(), syn(expr.CmpOpEq))
 	rule(ours(), local(source, expr.CmpOpEq), masquerade)
-	// The bit says that the flow goes to a shared address. A set lookup of the original destination, as the library encodes it, would
-	// crash "nft list".
+	// A flow without the bit Active must not get a VIP as its source. The bit replaces a set lookup of the original destination, which
+	// would crash "nft list" in the form in which the library encodes it.
 	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(conntrack.Active), native(0)), expr.CmpOpEq, native(0)...), masquerade)
 	rule(ours(), syn(expr.CmpOpNeq), count(uncopiedCounter))
 	for _, addresses := range t.unanswered {
@@ -219,7 +232,8 @@ func (t *table) writeSource(returns []Return) {
 	rule(ours(), count(unprotectedCounter), masquerade)
 }
 
-// writeForward drops what the host forwards only because we have turned forwarding on. Other tables still judge what it accepts.
+// writeForward keeps the host from becoming a general router. Where this package has turned IP forwarding on, the chain drops all
+// routed packets except for those of services. Other firewalls can still drop the packets that it accepts.
 func (t *table) writeForward(g guard) {
 	rule := t.chain(&nftables.Chain{Name: "translated"})
 	rule(state(expr.CtStateBitNEW), count(offeredCounter))

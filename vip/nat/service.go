@@ -19,15 +19,18 @@ import (
 )
 
 const (
-	// seed must be the same on all hosts and in all releases.
+	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that they choose
+	// alike.
 	seed = 0x68676c34
-	// firstSlot is a class of traffic control that nobody is likely to have.
+	// firstSlot is the number of the first slot. A slot is a hash bucket that maps to one backend. The rules keep the slot in the
+	// packet's priority field, so the numbers start at a traffic control class that is unlikely to be in use.
 	firstSlot = 0x68670000
-	// maxClients bounds the clients whose affinity a service remembers. Further ones follow the hash of their address.
+	// maxClients limits the session affinity entries of a service. Further clients get a backend by the hash of their address.
 	maxClients = 1 << 16
 )
 
-// name is that of a chain, set or counter of a service: "tcp/192.0.2.10/5432/pick". nft allows no colons in it.
+// serviceObjectName returns the name of a service's chain, set or counter, such as "tcp/192.0.2.10/5432/pick". The colons of an IPv6
+// address become underscores, because nft allows no colons in names.
 func name(k forward.Key, what string) string {
 	return fmt.Sprintf("%s/%s/%d/%s", k.Transport, strings.ReplaceAll(k.Address.Addr().String(), ":", "_"), k.Address.Port(), what)
 }
@@ -53,7 +56,8 @@ func protocolOf(k forward.Key) byte {
 	return unix.IPPROTO_TCP
 }
 
-// element returns the key of a service in the table's sets, and the suffix of their names. Each field fills whole registers.
+// serviceSetKey returns a service's key in the table's sets. suffix must be appended to the sets' names, because wildcard services
+// have separate sets. Each field of the key is padded to a multiple of 4 bytes.
 func element(k forward.Key) (key []byte, suffix string) {
 	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, bigEndian(k.Address.Port()), []byte{0, 0})
 	if k.Address.Addr().IsUnspecified() {
@@ -66,13 +70,13 @@ func peerBytes(p netip.AddrPort) []byte {
 	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
 }
 
-// installed is a service in the kernel.
+// installedService is a service whose rules are in the kernel, with the names of the sets that they use.
 type installed struct {
-	*forward.Service // nil if a previous run wrote it
+	*forward.Service // nil if a previous process has written the rules
 	sets             []string
 }
 
-// write brings a service into the kernel, over what is there. Counters and remembered clients stay.
+// writeService adds or replaces the rules of a service. It keeps the service's counters and session affinity entries.
 func (t *table) write(s *forward.Service) {
 	old := t.services[s.Key]
 	if s.EqualButPeers(old.Service) && s.SlotCount() == old.SlotCount() {
@@ -97,7 +101,8 @@ func (t *table) write(s *forward.Service) {
 	t.services[s.Key] = installed{s, sets}
 }
 
-// link adds a service to the table's sets. Adding an element twice is no error, but deleting a missing one is.
+// registerService adds a service to the table's sets and maps. Adding an existing element is harmless, but deleting a missing one
+// fails, so callers also use it before they delete these elements.
 func (t *table) link(k forward.Key) {
 	key, suffix := element(k)
 	t.add(serviceSet+suffix, nftables.SetElement{Key: key})
@@ -123,11 +128,12 @@ func (t *table) erase(k forward.Key) {
 	for _, what := range counters() {
 		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: name(k, what)})
 	}
-	t.weight += 10 * ruleWeight
+	t.weight += 10 * ruleWeight // a rough estimate of the kernel's work for the deletions
 	delete(t.services, k)
 }
 
-// writeServiceScreen writes the chain that sees each packet, and returns the sets that it uses.
+// writeServiceScreen writes the service's chain "screen", which counts every packet and enforces the allowed source ranges. It returns
+// the names of the sets that the chain uses.
 func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	rule := t.chain(&nftables.Chain{Name: name(s.Key, "screen")})
 	rule(reply(), count(name(s.Key, "out")), accept())
@@ -140,16 +146,17 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		sets = append(sets, set)
 	}
 	sets = append(sets, t.writeDirect(s, rule)...)
-	if !s.Local { // such packets are not translated, and would reach the host itself
+	if !s.Local {
+		// Invalid and untracked packets are not translated, and would reach the host itself.
 		untranslated := state(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		rule(untranslated, protocol(unix.IPPROTO_TCP), sorted(drain.Stranger), accept()) // vip/drain sends it to other hosts
+		rule(untranslated, protocol(unix.IPPROTO_TCP), sorted(drain.Stranger), accept()) // vip/drain passes it to the other hosts
 		rule(untranslated, drop())
 	}
 	rule(count(name(s.Key, "in")), accept())
 	return sets
 }
 
-// intervals gives each network its first address, and the one after its last.
+// intervalElements encodes networks for an nftables interval set. Each interval has its first address, and the address after its end.
 func intervals(networks []netip.Prefix) []nftables.SetElement {
 	var list []nftables.SetElement
 	for _, p := range networks {
@@ -170,10 +177,11 @@ func last(p netip.Prefix) netip.Addr {
 	return a
 }
 
-// writePick writes the chain that sees the first packet of each flow, and returns the sets that it uses.
+// writePick writes the service's chain "pick", which chooses the backend for a new flow: by session affinity if the client is known,
+// and otherwise by hash. Without a backend, it rejects the flow. It returns the names of the sets that the chain uses.
 func (t *table) writePick(s *forward.Service) []string {
 	rule := t.chain(&nftables.Chain{Name: name(s.Key, "pick")})
-	if s.Local {
+	if s.Local { // a local process serves the port, so there is nothing to translate
 		rule(t.notePort(offeredPorts))
 		rule(count(name(s.Key, "connections")), accept())
 		return nil
@@ -211,7 +219,7 @@ func (t *table) writePick(s *forward.Service) []string {
 	return sets
 }
 
-// writeSlots changes the slots whose peer is not the old one. A slot that refuses has no element.
+// writeSlots updates the slots whose backend has changed. A slot without a backend has no element, so its connections are rejected.
 func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 	var deleted, added []nftables.SetElement
 	next := s.Slots()

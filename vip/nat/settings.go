@@ -12,32 +12,34 @@ import (
 	"headgate/internal/statefile"
 )
 
-// guard says where the host forwards only because of us.
+// forwardingScope lists where this package has turned IP forwarding on. There, the nftables rules forward only the traffic of services.
 type guard struct {
-	Interfaces []int `json:"interfaces,omitempty"` // by index, which a rename keeps
+	Interfaces []int `json:"interfaces,omitempty"` // by index, which survives a rename
 	All        bool  `json:"all,omitempty"`
 }
 
 func (g guard) equal(o guard) bool { return g.All == o.All && slices.Equal(g.Interfaces, o.Interfaces) }
 
-// changes are the kernel settings that we have changed. They are in the file before they are in the kernel.
+// sysctlChanges records the sysctls that this package has changed, so that they can be restored. It is saved to a state file before
+// the sysctls are changed.
 type changes struct {
-	Guards  [2]guard `json:"forwarding"` // of IPv4 and IPv6
-	Liberal bool     `json:"liberal"`
+	Guards  [2]guard `json:"forwarding"` // for IPv4 and IPv6
+	Liberal bool     `json:"liberal"`    // liberalKey was turned on
 }
 
-// liberalKey lets packets pass whose sequence numbers have moved on while another host carried the connection.
+// liberalKey is the sysctl that relaxes conntrack's check of TCP sequence numbers. The numbers may have advanced while another host
+// forwarded the connection.
 const liberalKey = "netfilter/nf_conntrack_tcp_be_liberal"
 
 func (c changes) store(path string) error { return statefile.Save(path, c, 0o640) }
 
-// sysctl returns a setting below net, or "" if the kernel has none.
+// sysctl returns the value of a setting below /proc/sys/net, or "" if the setting does not exist.
 func sysctl(key string) string {
 	text, _ := os.ReadFile("/proc/sys/net/" + key)
 	return strings.TrimSpace(string(text))
 }
 
-// setSysctl ignores settings that do not exist: an interface may go at any time.
+// setSysctl writes a setting below /proc/sys/net. It ignores a missing setting, because an interface can disappear at any time.
 func setSysctl(key, value string) error {
 	if now := sysctl(key); now == value || now == "" {
 		return nil
@@ -45,10 +47,10 @@ func setSysctl(key, value string) error {
 	return os.WriteFile("/proc/sys/net/"+key, []byte(value), 0o644)
 }
 
-// switches are the settings by which one family forwards.
+// forwardingSysctls holds the names of the sysctls that enable forwarding for one address family.
 type switches struct {
 	conf string
-	// perInterface is "" for IPv6 before Linux 6.17, which has only one switch.
+	// perInterface is the setting for a single interface. It is "" for IPv6 before Linux 6.17, which has only a global setting.
 	perInterface string
 }
 
@@ -62,9 +64,11 @@ func (f family) switches() switches {
 	return switches{conf: "ipv6/conf/"}
 }
 
-// needed returns where forwarding has to be on because of us. That is nowhere once somebody else has made the host a router.
+// neededScope returns where forwarding is on only for this package, or still has to be turned on. The scope is empty if the
+// administrator has enabled forwarding globally, because the host is then meant to be a router.
 func (s switches) needed(old guard, links []net.Interface) guard {
 	if sysctl(s.conf+"all/forwarding") != "0" {
+		// setGlobal leaves default/forwarding at 0, which distinguishes this package's change from the administrator's.
 		return guard{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
 	}
 	if s.perInterface == "" {
@@ -79,7 +83,7 @@ func (s switches) needed(old guard, links []net.Interface) guard {
 	return g
 }
 
-// turn sets forwarding to "0" or "1" where the guard applies.
+// set writes "0" or "1" to the forwarding sysctls in a scope.
 func (s switches) turn(g guard, links []net.Interface, value string) error {
 	if g.All {
 		return s.turnAll(links, value)
@@ -93,8 +97,8 @@ func (s switches) turn(g guard, links []net.Interface, value string) error {
 	return errors.Join(errs...)
 }
 
-// turnAll sets the global switch of IPv6 alone. By itself it would make each interface a router's, which ignores router
-// advertisements, and would delete the default routes that came from them.
+// setGlobal changes IPv6's global forwarding setting, and undoes its side effects. Normally that setting also switches each interface
+// to router mode, which ignores router advertisements and deletes the default routes learned from them.
 func (s switches) turnAll(links []net.Interface, value string) error {
 	if sysctl(s.conf+"all/forwarding") == value {
 		return nil
@@ -107,7 +111,7 @@ func (s switches) turnAll(links []net.Interface, value string) error {
 		restore = append(restore, [2]string{router, sysctl(router)})
 		if sysctl(advertisements) == "1" {
 			restore = append(restore, [2]string{advertisements, "1"})
-			errs = append(errs, setSysctl(advertisements, "2"))
+			errs = append(errs, setSysctl(advertisements, "2")) // 2 accepts advertisements even in router mode
 		}
 	}
 	errs = append(errs, setSysctl(s.conf+"all/forwarding", value))
@@ -117,7 +121,7 @@ func (s switches) turnAll(links []net.Interface, value string) error {
 	return errors.Join(errs...)
 }
 
-// SettingsChanged reports whether somebody has changed a setting that Apply depends on.
+// SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
 		if !r.forwards[i] || r.network[i] == nil {

@@ -13,14 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel routes a reply while its source is still the pod, so a rule such as "from 203.0.113.0/24 lookup 100" misses it. Replies from
-// such a network therefore carry a packet mark while they are routed, and each of these rules gets a twin that matches the mark.
-// It routes a request while its source is still the client, so the rule would lead a request from that network away from the pod. Such
-// requests carry another mark, with which they jump over the rule.
+// This file makes forwarded services work on hosts that have a source routing rule for a virtual IP address's (VIP's) network, such as
+// "from 203.0.113.0/24 lookup 100". The kernel routes a packet before it rewrites the source address, which causes two problems.
+//
+// A reply still has the pod's source address, so the rule misses it. Replies from such a VIP therefore get a packet mark, and the rule
+// gets a twin that matches this mark.
+//
+// A request from a client in that network does match the rule, which would route it away from the pod. Such requests get another mark,
+// and a jump rule lets them skip the administrator's rule.
 const (
-	// twinProtocol is the number that headgate's routes have, too.
+	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. Its routes have the same number.
 	twinProtocol = 171
-	// A mark is markBits and the number of a network, above the bits that other programs commonly match.
+	// A reply's mark consists of markBits and the index of its network. The index is shifted above the bits that other programs commonly use.
 	networkShift, maxNetworks = 20, 255
 	networkBits               = maxNetworks << networkShift
 	requestMark               = markBits | networkBits
@@ -28,18 +32,18 @@ const (
 
 func networkMark(number int) uint32 { return markBits | uint32(number)<<networkShift }
 
-// sourceRouting is what the host's routing rules of one family call for.
+// sourceRouting is the plan of the changes that the host's routing rules need for one address family.
 type sourceRouting struct {
-	// networks hold a shared address and are named by a rule; the smallest come first.
+	// networks lists the source networks of rules that contain a VIP, with the most specific network first.
 	networks       []netip.Prefix
-	missing, stale []netlink.Rule // twins and jumps
+	missing, stale []netlink.Rule // the twins and jumps to add, and to delete
 }
 
 func (f family) sourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
 	rules, err := netlink.RuleList(int(f.table.Family)) // NFPROTO_IPV4 and AF_INET are equal, as are those of IPv6
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
-		return plan, nil // the kernel has no such rules
+		return plan, nil // the kernel has no policy routing
 	} else if err != nil {
 		return plan, err
 	}
@@ -64,10 +68,10 @@ func (f family) sourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// wantJumps puts a jump before each run of rules that match nothing but the networks. A jump leads to a priority, so one that other
-// rules have, too, is not skipped. The rules are in their order.
+// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority. A
+// jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
 func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
-	needed := map[int]bool{0: true} // no jump fits before 0
+	needed := map[int]bool{0: true} // there is no room for a jump before priority 0
 	for _, r := range rules {
 		if r.Dst != nil || !slices.ContainsFunc(s.networks, sourceOf(r).Overlaps) {
 			needed[r.Priority] = true
@@ -88,7 +92,8 @@ func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
 	}
 }
 
-// sourceOf returns the network of a rule that chooses a table by the source, and perhaps the destination. Others have the zero value.
+// sourceOf returns the source network of a rule that selects a table by source, and optionally by destination. For any other rule, it
+// returns the zero value.
 func sourceOf(r netlink.Rule) netip.Prefix {
 	conditional := r.Invert || r.Mask != nil || r.IifName != "" || r.OifName != "" || r.UIDRange != nil || r.Sport != nil || r.Dport != nil || r.IPProto != 0 || r.Tos != 0
 	if r.Src == nil || r.Table == unix.RT_TABLE_UNSPEC || conditional {
@@ -99,6 +104,7 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 	return netip.PrefixFrom(ip, bits).Masked()
 }
 
+// planRule plans a copy of a rule that matches mark instead of the source. If the kernel already has that copy, it is no longer stale.
 func (s *sourceRouting) want(twin netlink.Rule, mark uint32) {
 	twin.Src = nil
 	twin.Mark = mark
@@ -136,8 +142,9 @@ func setMark(value uint32) part {
 	return part{&expr.Immediate{Register: first, Data: native(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}}
 }
 
-// writeRoutingMarks leaves a packet alone that somebody else has marked. The chain follows the translation, which makes a connection ours.
-// A host without source routing does without it, because each packet would pass it.
+// writeRoutingMarks writes the chain that sets the marks. It skips packets that another program has marked. The chain runs after DNAT,
+// because only then is a connection recognizable as a service's. Without source routing the chain is deleted, because it would cost
+// time for every packet.
 func (t *table) writeRoutingMarks() {
 	const name = "routing"
 	rule := t.hook(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
@@ -152,14 +159,15 @@ func (t *table) writeRoutingMarks() {
 	}
 }
 
-// unmarkRouted follows the routing decision, in a chain that sees only our connections. A tunnel would route its own packets by the mark, too.
+// unmarkRouted adds the rule that clears the marks after the routing decision. Otherwise a tunnel would also route its encapsulated
+// packets by them. The rule belongs in a chain that sees only the connections of services.
 func (t *table) unmarkRouted(rule func(...part)) {
 	if len(t.sourceRouted) > 0 {
 		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), setMark(0))
 	}
 }
 
-// sourceRoutingChanged reports whether somebody has changed the routing rules.
+// sourceRoutingChanged reports whether the host's routing rules have changed since they were last adapted.
 func (t *table) sourceRoutingChanged(n *Network) bool {
 	plan, err := t.sourceRouting(n)
 	return err == nil && (len(plan.missing)+len(plan.stale) > 0 || !slices.Equal(plan.networks, t.sourceRouted))

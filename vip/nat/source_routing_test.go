@@ -10,6 +10,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
+// A routing rule such as "from 203.0.113.0/24 lookup 100" would misroute forwarded requests from clients in that network, so headgate
+// adds jump rules that skip it. The jumps must not skip any other rule. "99 to 200" stands for a jump at priority 99 that continues at
+// 200.
 func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 	const public, pods = "203.0.113.0/24", "10.244.0.0/16"
 	rule := func(priority int, from, to string) netlink.Rule {
@@ -25,12 +28,13 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 		"one rule":                   {[]netlink.Rule{rule(100, public, "")}, []string{"99 to 32766"}},
 		"two in a row":               {[]netlink.Rule{rule(100, public, ""), rule(101, public, "")}, []string{"99 to 32766"}},
 		"another between two":        {[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"}},
-		"a rule towards the pods":    {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
-		"the priority of another":    {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},
+		"a rule with a destination":  {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
+		"a shared priority":          {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},
 		"the priority of table main": {[]netlink.Rule{rule(32766, public, "")}, nil},
 		"another network":            {[]netlink.Rule{rule(100, "192.0.2.0/24", "")}, nil},
 	} {
 		plan := sourceRouting{networks: []netip.Prefix{netip.MustParsePrefix(public)}}
+		// Surround the case's rules with the kernel's three default rules.
 		plan.wantJumps(slices.Concat([]netlink.Rule{rule(0, "", "")}, c.rules, []netlink.Rule{rule(32766, "", ""), rule(32767, "", "")}))
 		var got []string
 		for _, r := range plan.missing {

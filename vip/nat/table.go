@@ -20,49 +20,53 @@ import (
 )
 
 const (
-	// chunk is how many elements go into one message, whose attributes are at most 64 KiB.
+	// elementsPerMessage limits the set elements in one netlink message, because an attribute holds at most 64 KiB.
 	chunk = 512
-	// A transaction is committed once it weighs as much as maxWeight elements: the kernel works on it without a pause.
+	// The kernel processes a transaction without interruption, so large changes are split. A set element has the weight 1, a rule has
+	// ruleWeight, and a transaction is committed once it reaches maxWeight.
 	maxWeight, ruleWeight = 4000, 10
-	// answerLimit ends the wait for answers that never come, as after some errors.
+	// responseTimeout limits the wait for the kernel's responses, because after some errors they never arrive.
 	answerLimit = 10 * time.Second
 )
 
-// table is the nftables table of one address family.
+// table manages the nftables table that forwards the TCP and UDP services of one address family. Its methods add changes to a pending
+// transaction, which commit sends to the kernel.
 type table struct {
 	family
-	rest         func()
+	rest         func() // called during bulk work, so that other goroutines can run
 	reader       *nfnetlink.Socket
-	limitsEvents bool
+	limitsEvents bool // suppress unneeded conntrack events
 
-	conn     *nftables.Conn // nil: what the kernel has is unknown
+	conn     *nftables.Conn // nil while the kernel's state is unknown
 	socket   *netlink.Conn
-	weight   int
-	remember func(...part) // not nil while that chain is empty
-	err      error         // of the transaction that is being built
+	weight   int           // the size of the pending transaction
+	remember func(...part) // set while the session affinity chain waits to be refilled
+	err      error         // the first error in the pending transaction
 
-	handle   uint64
-	loading  bool // the frame is there, but not yet all services
+	handle   uint64 // the kernel's handle of the table that this process has written
+	loading  bool   // the base chains exist, but not all services yet
 	services map[forward.Key]installed
-	members  map[string]map[string]bool // of the sets of addresses
-	// kept fills keptSet. It never shrinks: connections are kept for a while after their service has gone.
+	members  map[string]map[string]bool // the keys that replaceSet has last written, by set name
+	// kept holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
+	// while after their service has been removed.
 	kept    map[string]bool
 	guard   guard
 	returns []Return
-	// routed, spread and unanswered are those of the Network. ports is this host's range of source ports on spread addresses.
+	// routed, spread and unanswered are the Network's address lists of the same names, as ranges. ports is this host's range of NAT
+	// source ports on the spread addresses, which all hosts serve at once.
 	routed, spread, unanswered []run
 	ports                      [2]uint16
-	// sourceRouted are the networks whose packets are marked.
+	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
 	passage      passage
 
-	pins   map[forward.Key]*dsr.Pins // as desired
+	pins   map[forward.Key]*dsr.Pins // the desired flow-to-node overrides of direct server return
 	direct map[forward.Key]*directState
-	// directChanged is set when ports have got or lost direct return, and directUnhooked while its base chains are missing.
+	// directChanged is set if direct server return was turned on or off for a port. directUnhooked is set while its base chains are removed.
 	directChanged, directUnhooked bool
 }
 
-// open takes over what the kernel has, and begins the transaction that writes the frame.
+// open reads which services the kernel already has, and starts the transaction that writes the base chains and sets.
 func (t *table) open() error {
 	t.services = map[forward.Key]installed{}
 	t.members = map[string]map[string]bool{}
@@ -92,7 +96,7 @@ func (t *table) open() error {
 	return nil
 }
 
-// enlarge makes room for a transaction and its acknowledgements.
+// setUpSocket stores the netlink socket, and enlarges its buffers to fit a whole transaction and its acknowledgements.
 func (t *table) enlarge(c *netlink.Conn) error {
 	const size = 16 << 20
 	t.socket = c
@@ -109,7 +113,7 @@ func (t *table) close() {
 	t.remember = nil
 }
 
-// tableAttribute names the table in all kinds of messages, and tableHandle is NFTA_TABLE_HANDLE.
+// tableAttribute is the attribute that holds the table's name in every kind of message. tableHandle is NFTA_TABLE_HANDLE.
 const tableAttribute, tableHandle = 1, 4
 
 func (t *table) request(kind, flags uint16, more ...byte) nfnetlink.Message {
@@ -118,7 +122,7 @@ func (t *table) request(kind, flags uint16, more ...byte) nfnetlink.Message {
 	}
 }
 
-// list hands out the table's objects of one kind. A missing table has none.
+// list calls visit for each of the table's objects of one type, such as its chains. A missing table is not an error.
 func (t *table) list(kind uint16, each func(nfnetlink.Attributes), filter ...byte) error {
 	err := t.reader.Do(t.request(kind, unix.NLM_F_DUMP, filter...), func(m nfnetlink.Message) {
 		t.rest()
@@ -132,7 +136,7 @@ func (t *table) list(kind uint16, each func(nfnetlink.Attributes), filter ...byt
 	return err
 }
 
-// elements hands out those of a set, each with its key.
+// listElements calls visit for each element of a set.
 func (t *table) elements(set string, each func(key, element nfnetlink.Attributes)) error {
 	return t.list(unix.NFT_MSG_GETSETELEM, func(a nfnetlink.Attributes) {
 		for _, e := range a.At(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All {
@@ -141,13 +145,13 @@ func (t *table) elements(set string, each func(key, element nfnetlink.Attributes
 	}, nfnetlink.Text(unix.NFTA_SET_ELEM_LIST_SET, set)...)
 }
 
-// identity differs for each table that ever had our name; 0 means that there is none.
+// readHandle returns the kernel's handle of the table, or 0 if there is no table. A recreated table has a new handle.
 func (t *table) identity() (handle uint64) {
 	_ = t.reader.Do(t.request(unix.NFT_MSG_GETTABLE, 0), func(m nfnetlink.Message) { handle = m.Attributes.At(tableHandle).Number() })
 	return handle
 }
 
-// intact reports that nobody has deleted, replaced or flushed the table.
+// intact returns false if another program has deleted, replaced or flushed the table.
 func (t *table) intact() bool {
 	rules := 0
 	err := t.list(unix.NFT_MSG_GETRULE, func(nfnetlink.Attributes) { rules++ }, nfnetlink.Text(unix.NFTA_RULE_CHAIN, forwardChain)...)
@@ -157,7 +161,8 @@ func (t *table) intact() bool {
 func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.table, Name: name} }
 
 func (t *table) addSet(s *nftables.Set) {
-	s.Table, s.ID = t.table, 1 // rules find sets by name; without an ID the library counts in a global variable
+	// Rules refer to sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
+	s.Table, s.ID = t.table, 1
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
 }
 
@@ -198,7 +203,7 @@ func (t *table) commit() error {
 		return t.err
 	}
 	if err := errors.Join(t.socket.SetDeadline(time.Now().Add(answerLimit)), t.conn.Flush()); err != nil {
-		cause, _, _ := strings.Cut(err.Error(), "\n") // the others follow from it
+		cause, _, _ := strings.Cut(err.Error(), "\n") // later errors are only consequences of the first
 		return errors.New(cause)
 	}
 	return t.socket.SetDeadline(time.Time{})
@@ -211,7 +216,7 @@ func (t *table) commitIfFull() error {
 	return t.commit()
 }
 
-// update makes the table serve these services. Each service changes in one transaction.
+// updateServices makes the table serve exactly the given services. The changes to one service are never split over transactions.
 func (t *table) update(services map[forward.Key]*forward.Service) error {
 	var bound []*forward.Service
 	for key, s := range services {
@@ -219,10 +224,12 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 		if !t.has(key.Address.Addr()) {
 			continue
 		}
-		if t.writePins(s); s.Equal(old.Service) {
+		t.writePins(s)
+		if s.Equal(old.Service) {
 			continue
 		}
-		if t.write(s); known && Sticky(s) {
+		t.write(s)
+		if known && Sticky(s) {
 			bound = append(bound, s)
 		}
 		if err := t.commitIfFull(); err != nil {
@@ -245,7 +252,8 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 	}
 	err := t.commit()
 	for ; err == nil && len(bound) > 0; bound = bound[1:] {
-		_ = t.unbind(bound[0]) // a packet in flight may bind its client again, so the second round counts
+		// Remove the affinity entries of former backends twice, because a packet in flight may recreate an entry during the first round.
+		_ = t.unbind(bound[0])
 		err = t.unbind(bound[0])
 	}
 	return err

@@ -12,8 +12,8 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Watch calls changed once it listens, and after transactions on any nftables table, ours included. One call may stand for many of them. It
-// returns nil when ctx ends.
+// Watch calls onChange after any program, including this one, has changed any nftables table. Several changes may result in a single
+// call. It also calls onChange once at the start, as soon as it is subscribed. It returns nil when ctx is canceled.
 func Watch(ctx context.Context, changed func()) error {
 	s, err := nfnetlink.Open()
 	if err != nil {
@@ -22,7 +22,7 @@ func Watch(ctx context.Context, changed func()) error {
 	defer s.Close()
 	const bufferBytes, batch = 1 << 16, 1000
 	err = s.Subscribe(1<<(unix.NFNLGRP_NFTABLES-1), onlyGenerations(), bufferBytes)
-	for err == nil || errors.Is(err, unix.ENOBUFS) {
+	for err == nil || errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost, so something has changed
 		changed()
 		if err = s.Wait(ctx); err == nil {
 			err = s.Drain(batch, func(nfnetlink.Message) {})
@@ -34,14 +34,16 @@ func Watch(ctx context.Context, changed func()) error {
 	return fmt.Errorf("watch nftables: %w", err)
 }
 
-// onlyGenerations is a filter that passes the message that ends a transaction, and drops those about its rules and elements.
+// commitFilter returns a BPF filter that passes only NFT_MSG_NEWGEN, the message that ends each transaction. It drops the messages
+// about individual rules and elements.
 func onlyGenerations() []unix.SockFilter {
-	const typeAt = 4 // in a struct nlmsghdr, in the host's byte order; the filter reads the network's
+	const typeAt = 4 // nlmsg_type in struct nlmsghdr
+	// The message type is stored in host byte order, but BPF loads it in network byte order.
 	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN))
 	return []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(kind), Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32},
-		{Code: unix.BPF_RET | unix.BPF_K},
+		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32}, // accept
+		{Code: unix.BPF_RET | unix.BPF_K},                    // drop
 	}
 }

@@ -14,18 +14,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// localAddress finds the link-local address of an interface. The file that it reads stays that of the namespace in
-// which it was opened.
+// linkLocalCache looks up the IPv6 link-local address of an interface, and caches the result. It keeps the kernel's address list open,
+// because an open file keeps showing the network namespace in which it was opened, whichever thread reads it.
 type localAddress struct {
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	file   *os.File
 	known  netip.Addr
-	index  int
+	index  int // the interface to which address belongs
 	looked time.Time
 }
 
-// localFile lists all IPv6 addresses: address, index of the interface, length of the prefix, scope, flags, name; all
-// but the name in hexadecimal.
+// addressListPath lists all IPv6 addresses. Its columns are the address, interface index, prefix length, scope, flags and interface
+// name. All numbers are hexadecimal.
 const localFile = "/proc/thread-self/net/if_inet6"
 
 func openLocalAddress() (*localAddress, error) {
@@ -36,10 +36,10 @@ func openLocalAddress() (*localAddress, error) {
 	return &localAddress{file: file}, nil
 }
 
-// lookEvery is how long an address is remembered: a thousand VIPs are probed at once.
+// cacheTTL is how long the address is cached. The cache matters because a thousand virtual IP addresses may be probed at once.
 const lookEvery = time.Second
 
-// of gives the link-local address of the interface, unspecified when it has none that is usable.
+// get returns the link-local address of an interface, or :: if the interface has no usable one.
 func (l *localAddress) of(index int, now time.Time) netip.Addr {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *localAddress) of(index int, now time.Time) netip.Addr {
 
 func (l *localAddress) read(index int) netip.Addr {
 	if _, err := l.file.Seek(0, io.SeekStart); err != nil {
-		return netip.IPv6Unspecified() // closed
+		return netip.IPv6Unspecified() // the file was closed
 	}
 	text, err := io.ReadAll(l.file)
 	if err != nil {
@@ -78,8 +78,8 @@ func parseLocal(text string, index int) netip.Addr {
 	return netip.IPv6Unspecified()
 }
 
-// unusable reports that nobody answers for an address: it is tentative, or somebody else has it. An answer that is sent to
-// it would wait for that.
+// isUnusable reports whether an address is tentative, or has failed duplicate address detection. The kernel does not respond for such
+// an address, so a reply that is sent to it could not be delivered.
 func unusable(flags string) bool {
 	set, err := strconv.ParseUint(flags, 16, 32)
 	return err != nil || set&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0

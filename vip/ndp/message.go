@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// advertisement is an unsolicited neighbor advertisement of the VIP to all nodes.
+// buildAdvertisement returns the Ethernet frame of an unsolicited neighbor advertisement, which tells all nodes that a virtual IP
+// address (VIP) is now at localMAC.
 func advertisement(own net.HardwareAddr, vip netip.Addr) ([]byte, error) {
 	message := &ndp.NeighborAdvertisement{
 		Override:      true,
@@ -20,8 +21,9 @@ func advertisement(own net.HardwareAddr, vip netip.Addr) ([]byte, error) {
 	return frame(own, vip, netip.IPv6LinkLocalAllNodes(), message)
 }
 
-// solicitation asks for the VIP, from an address of this host if possible. The owner then answers only us. Without a source address it answers
-// all nodes with the override flag, so the kernel of a crashed owner would undo the new owner's announcement.
+// buildSolicitation returns the frame of a neighbor solicitation for the VIP. from should be an address of this host, so that the
+// owner replies only to this host. If from is ::, the owner replies to all nodes with the override flag. The kernel of a former owner
+// whose process has crashed could then undo the new owner's announcement.
 func solicitation(own net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	group, err := ndp.SolicitedNodeMulticast(vip)
 	if err != nil {
@@ -34,14 +36,14 @@ func solicitation(own net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	return frame(own, from, group, message)
 }
 
-// The header of a frame and of an IPv6 packet (RFC 8200 section 3).
+// These are the sizes of the Ethernet and IPv6 headers, and the first byte of the IPv6 header (RFC 8200 section 3).
 const (
 	etherBytes = 14
 	ipv6Bytes  = 40
 	version6   = 6 << 4
 )
 
-// frame puts the message into an IPv6 packet and that into an Ethernet frame to a multicast group (RFC 2464).
+// buildFrame wraps a message in an IPv6 packet and an Ethernet frame, both addressed to a multicast group (RFC 2464).
 func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([]byte, error) {
 	payload, err := ndp.MarshalMessageChecksum(message, from, group)
 	if err != nil {
@@ -60,9 +62,9 @@ func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([
 	return append(f, payload...), nil
 }
 
-// claim reads who claims which address: the target of a neighbor advertisement with its link-layer
-// address, or the source of a neighbor solicitation with its own. Without such an option a message changes no
-// neighbour's cache and claims nothing.
+// parseClaim returns the IP address that a message claims for its sender, and the sender's hardware address. An advertisement claims
+// its target address, and a solicitation claims its source address. It returns false for a message without a link-layer address
+// option, because such a message changes no neighbor's cache.
 func claim(text []byte, from netip.Addr) (netip.Addr, net.HardwareAddr, bool) {
 	message, err := ndp.ParseMessage(text)
 	if err != nil {

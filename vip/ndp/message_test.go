@@ -14,7 +14,7 @@ var (
 	peer = netip.MustParseAddr("fe80::2")
 )
 
-// text is a message as the raw socket gives it.
+// marshal encodes a message as a raw ICMPv6 socket delivers it, without an IP header.
 func text(t testing.TB, m ndp.Message) []byte {
 	t.Helper()
 	b, err := ndp.MarshalMessage(m)
@@ -28,6 +28,8 @@ func option(d ndp.Direction) []ndp.Option {
 	return []ndp.Option{&ndp.LinkLayerAddress{Direction: d, Addr: own}}
 }
 
+// parseClaim must return the IP address that a Neighbor Discovery message binds to a hardware address. A zero want means that the
+// message binds no address.
 func TestClaim(t *testing.T) {
 	target := netip.MustParseAddr("2001:db8::99")
 	for name, c := range map[string]struct {
@@ -37,11 +39,11 @@ func TestClaim(t *testing.T) {
 	}{
 		"advertisement":                    {&ndp.NeighborAdvertisement{TargetAddress: vip, Options: option(ndp.Target)}, peer, vip},
 		"advertisement without address":    {&ndp.NeighborAdvertisement{TargetAddress: vip}, peer, netip.Addr{}},
-		"advertisement with the wrong one": {&ndp.NeighborAdvertisement{TargetAddress: vip, Options: option(ndp.Source)}, peer, netip.Addr{}},
+		"advertisement with source option": {&ndp.NeighborAdvertisement{TargetAddress: vip, Options: option(ndp.Source)}, peer, netip.Addr{}},
 		"solicitation from the VIP":        {&ndp.NeighborSolicitation{TargetAddress: target, Options: option(ndp.Source)}, vip, vip},
 		"solicitation of the VIP":          {&ndp.NeighborSolicitation{TargetAddress: vip, Options: option(ndp.Source)}, peer, peer},
 		"duplicate address detection":      {&ndp.NeighborSolicitation{TargetAddress: vip}, netip.IPv6Unspecified(), netip.Addr{}},
-		"from nowhere with an address":     {&ndp.NeighborSolicitation{TargetAddress: vip, Options: option(ndp.Source)}, netip.IPv6Unspecified(), netip.Addr{}},
+		"from :: with a source option":     {&ndp.NeighborSolicitation{TargetAddress: vip, Options: option(ndp.Source)}, netip.IPv6Unspecified(), netip.Addr{}},
 		"router solicitation":              {&ndp.RouterSolicitation{}, vip, netip.Addr{}},
 	} {
 		ip, by, ok := claim(text(t, c.message), c.from)
@@ -55,7 +57,8 @@ func from(ip netip.Addr) func(net.HardwareAddr, netip.Addr) ([]byte, error) {
 	return func(own net.HardwareAddr, vip netip.Addr) ([]byte, error) { return solicitation(own, ip, vip) }
 }
 
-// The frames are those of RFC 2464 and RFC 4861; that the kernel takes their checksums is seen by the lab's tests.
+// The frames must have the addresses and the hop limit that RFC 2464 and RFC 4861 require. Their checksums are verified by the tests
+// that send them to a real kernel.
 func TestFrames(t *testing.T) {
 	for name, c := range map[string]struct {
 		build func(net.HardwareAddr, netip.Addr) ([]byte, error)
@@ -73,6 +76,7 @@ func TestFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// The IPv6 header has the hop limit at offset 7, the source at 8 and the destination at 24.
 		from, _ := netip.AddrFromSlice(frame[etherBytes+8 : etherBytes+24])
 		group, _ := netip.AddrFromSlice(frame[etherBytes+24 : etherBytes+40])
 		if net.HardwareAddr(frame[:6]).String() != c.to || net.HardwareAddr(frame[6:12]).String() != own.String() ||
@@ -88,7 +92,7 @@ func TestFrames(t *testing.T) {
 func FuzzClaim(f *testing.F) {
 	f.Add(text(f, &ndp.NeighborAdvertisement{TargetAddress: vip, Options: option(ndp.Target)}))
 	f.Add(text(f, &ndp.NeighborSolicitation{TargetAddress: vip, Options: option(ndp.Source)}))
-	f.Add([]byte{136, 0, 0, 0})
+	f.Add([]byte{136, 0, 0, 0}) // a truncated neighbor advertisement
 	f.Fuzz(func(t *testing.T, message []byte) {
 		if ip, by, ok := claim(message, peer); ok && (!ip.IsValid() || len(by) == 0) {
 			t.Errorf("claim of %s by %s", ip, by)
@@ -96,6 +100,8 @@ func FuzzClaim(f *testing.F) {
 	})
 }
 
+// The text has the format of /proc/net/if_inet6, whose second column is the interface index in hexadecimal. Global addresses and
+// malformed lines must be skipped.
 func TestParseLocal(t *testing.T) {
 	text := "fe800000000000000000000000000005 02 40 20 80 eth0\n20010db8000000000000000000000001 0a 40 00 80 eth1\n" +
 		"broken\nfe80 0a 40 20 80 eth1\nfe800000000000000000000000000006 0a 40 20 80 eth1\n"

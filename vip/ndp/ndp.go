@@ -1,8 +1,9 @@
-// Package ndp announces IPv6 VIPs on one interface, probes for them, and reports conflicting claims (RFC 4861, RFC 4862). It sets no address
-// and decides nothing. daemon/vipd runs it. vip/bgp uses its router discovery for unnumbered peers.
+// Package ndp implements the Neighbor Discovery side of IPv6 virtual IP addresses (VIPs) on one interface. It announces a VIP, probes
+// whether another host uses it, and reports address conflicts (RFC 4861, RFC 4862). It neither configures addresses nor chooses their
+// owner: daemon/vipd does that. It also provides router discovery for the unnumbered peers of vip/bgp.
 //
-// It sends whole frames, and listens on an unbound raw ICMPv6 socket. So it works without a link-local address, or while that is tentative. If
-// there is one, probes are sent from it.
+// The package sends complete Ethernet frames, and listens on an unbound raw ICMPv6 socket. It therefore works even if the interface's
+// link-local address is missing or tentative. If that address is usable, probes are sent from it.
 package ndp
 
 import (
@@ -24,24 +25,25 @@ import (
 	"headgate/vip/ether"
 )
 
-// Conflict is the claim of somebody else on a watched VIP.
+// Conflict reports that another host uses a watched VIP.
 type Conflict = addrconflict.Conflict
 
-// ErrNotIPv6 says that the address is not one that Neighbor Discovery is for.
+// ErrNotIPv6 is returned for an address that is not a plain IPv6 address.
 var ErrNotIPv6 = errors.New("neighbor discovery is for IPv6 addresses")
 
 const (
-	// probes and probeWait are as in vip/arp: a neighbour answers in some 0.1 ms, and RFC 4862's own second is
-	// an outage.
+	// probeCount and probeWait are the same as in vip/arp. A neighbour replies in about 0.1 ms, and waiting RFC 4862's full second during
+	// a failover would be an outage.
 	probes    = 2
 	probeWait = 20 * time.Millisecond
 
-	// messageBytes holds a neighbor message with any options that matter; what is longer is cut off and refused.
+	// messageBytes is the size of the receive buffer. It fits a message with all relevant options. Longer messages are truncated and
+	// rejected.
 	messageBytes = 1500
 )
 
-// Link is Neighbor Discovery on one interface. It follows the interface's name, so it survives its re-creation. Its methods may be called from
-// any goroutine.
+// Link sends and receives Neighbor Discovery messages on one interface. It identifies the interface by name, so it keeps working if
+// the interface is deleted and created again. It is safe for concurrent use.
 type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket
@@ -53,8 +55,8 @@ type Link struct {
 	local    *localAddress
 }
 
-// Open starts listening on the interface, in the network namespace of the calling thread; it needs CAP_NET_RAW.
-// The caller closes the Link. The error wraps ether.ErrNoInterface or ether.ErrNotEthernet where that is why.
+// Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
+// close the Link. For a missing or unsuitable interface, the error wraps ether.ErrNoInterface or ether.ErrNotEthernet.
 func Open(iface string, log *slog.Logger) (*Link, error) {
 	sender, err := ether.Open(iface, 0)
 	if err != nil {
@@ -76,7 +78,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	return l, nil
 }
 
-// receiver is a raw socket for neighbor messages of all interfaces; it has the hop limit and the interface of each.
+// openReceiver opens a raw socket that receives the neighbor messages of all interfaces, each with its hop limit and interface.
 func receiver() (*ipv6.PacketConn, error) {
 	conn, err := rawSocket()
 	if err != nil {
@@ -106,7 +108,7 @@ func rawSocket() (net.PacketConn, error) {
 	return conn, errors.Join(err, file.Close()) // the connection has a descriptor of its own
 }
 
-// Close ends what Open started and returns when it has ended. Closing twice is not an error.
+// Close closes the sockets and waits for the reading goroutine to exit. It may be called more than once.
 func (l *Link) Close() error {
 	var err error
 	l.once.Do(func() {
@@ -119,9 +121,9 @@ func (l *Link) Close() error {
 	return err
 }
 
-// Announce sends an unsolicited neighbor advertisement with the override flag to all nodes (RFC 4861 section
-// 7.2.6), from the VIP itself: neighbours that know the VIP take our hardware address at once. It sends one
-// packet; repeating is the caller's. It does not look whether this host has the VIP.
+// Announce sends one unsolicited neighbor advertisement from the VIP to all nodes (RFC 4861 section 7.2.6). It has the override flag,
+// so neighbours update their cache entry immediately. Announce does not repeat the packet, and does not check that this host has the
+// VIP.
 func (l *Link) Announce(vip netip.Addr) error {
 	own, err := l.check(vip)
 	if err != nil {
@@ -134,10 +136,8 @@ func (l *Link) Announce(vip netip.Addr) error {
 	return l.sender.Send(frame)
 }
 
-// Probe asks whether anybody has the VIP, by two neighbor solicitations (RFC 4861 section 7.2.2) from the
-// interface's link-local address, or without one as duplicate address detection does (RFC 4862 section 5.4.2), and
-// waits 20 ms after each. It returns the hardware address of the first who claims it and true, or false
-// if nobody does.
+// Probe checks whether another host uses the VIP. It sends up to two neighbor solicitations (RFC 4861 section 7.2.2), and waits 20 ms
+// after each. It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
 	answer, stop := l.book.Probe(vip)
 	defer stop()
@@ -174,7 +174,8 @@ func (l *Link) solicit(from, vip netip.Addr) error {
 	return l.sender.Send(frame)
 }
 
-// from is the address that probes are sent from.
+// probeSource returns the source address for probes: the interface's link-local address, or else ::, as in duplicate address detection
+// (RFC 4862 section 5.4.2).
 func (l *Link) from(now time.Time) netip.Addr {
 	index, err := l.sender.Index()
 	if err != nil {
@@ -183,6 +184,7 @@ func (l *Link) from(now time.Time) netip.Addr {
 	return l.local.of(index, now)
 }
 
+// localMACFor checks that vip is a plain IPv6 address, and returns the interface's hardware address.
 func (l *Link) check(vip netip.Addr) (net.HardwareAddr, error) {
 	if !vip.Is6() || vip.Is4In6() || vip.Zone() != "" {
 		return nil, fmt.Errorf("%s: %w", vip, ErrNotIPv6)
@@ -190,11 +192,11 @@ func (l *Link) check(vip netip.Addr) (net.HardwareAddr, error) {
 	return l.sender.HardwareAddr()
 }
 
-// Watch sets the VIPs whose announcements by others are conflicts, in place of those of before.
+// Watch replaces the set of VIPs for which conflicts are reported.
 func (l *Link) Watch(vips []netip.Addr) { l.book.Watch(vips) }
 
-// Conflicts gives the newest claim of each watched VIP by somebody else: a neighbor advertisement of the VIP, or
-// a solicitation from it, with another hardware address than ours. It may be left unread.
+// Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is an advertisement for the VIP, or a
+// solicitation from it, that has another host's hardware address. The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.book.Conflicts() }
 
 func (l *Link) listen() {
@@ -205,7 +207,7 @@ func (l *Link) listen() {
 			return
 		}
 		if err != nil || control == nil || control.HopLimit != ndp.HopLimit {
-			// A lower hop limit comes from beyond the link (RFC 4861 section 7.1).
+			// A hop limit below 255 means that the message has crossed a router, and must be ignored (RFC 4861 section 7.1).
 			continue
 		}
 		ip, by, ok := claim(buffer[:length], source(from))
@@ -215,7 +217,7 @@ func (l *Link) listen() {
 	}
 }
 
-// isOurs says whether a message came in on our interface: the socket gets those of all.
+// isOwnInterface reports whether index is this Link's interface. The socket also receives the messages of other interfaces.
 func (l *Link) isOurs(index int) bool {
 	own, err := l.sender.Index()
 	return err == nil && own == index

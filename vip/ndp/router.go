@@ -20,7 +20,7 @@ var ErrNoRouter = errors.New("no router advertisement")
 
 // AdvertiseRouter sends one router advertisement (RFC 4861 section 4.2), from which a switch with unnumbered BGP learns the link-local
 // address of this host. Its router lifetime is 0 and it has no prefixes, so no receiver routes through this host or gets an address.
-// It needs CAP_NET_RAW. The error wraps ether.ErrNoInterface where that is why.
+// It needs CAP_NET_RAW. The error wraps ether.ErrNoInterface if the interface does not exist.
 func AdvertiseRouter(iface string, to netip.Addr) error {
 	s, err := openRouterSocket(iface)
 	if err != nil {
@@ -30,17 +30,19 @@ func AdvertiseRouter(iface string, to netip.Addr) error {
 	return s.send(&ndp.RouterAdvertisement{Options: s.ownHardwareAddress()}, to)
 }
 
-// FindRouter sends a router solicitation (RFC 4861 section 4.1), and returns the link-local address of the router on an interface, with
-// the interface as its zone. The error wraps ErrNoRouter or ether.ErrNoInterface where that is why.
+// FindRouter sends a router solicitation (RFC 4861 section 4.1), and returns the link-local address of the router on an interface,
+// with the interface as its zone. The error wraps ErrNoRouter after the timeout, and ether.ErrNoInterface if the interface does not
+// exist.
 //
-// An advertisement with a lifetime of 0 may come from another edge host. Its sender is returned only if no better one is heard in time.
+// An advertisement with a router lifetime of 0 may come from another gateway host that calls AdvertiseRouter. Its sender is returned
+// only if no advertisement with a positive lifetime arrives before the timeout.
 func FindRouter(ctx context.Context, iface string, timeout time.Duration) (netip.Addr, error) {
 	s, err := openRouterSocket(iface)
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	defer s.close()
-	defer context.AfterFunc(ctx, s.close)() // ends a read
+	defer context.AfterFunc(ctx, s.close)() // interrupts a blocked read
 	if err := s.send(&ndp.RouterSolicitation{Options: s.ownHardwareAddress()}, netip.IPv6LinkLocalAllRouters()); err != nil {
 		return netip.Addr{}, err
 	}
@@ -87,7 +89,7 @@ func openRouterSocket(iface string) (*routerSocket, error) {
 	filter.Accept(ipv6.ICMPTypeRouterAdvertisement)
 	err = errors.Join(
 		conn.SetICMPFilter(&filter),
-		conn.SetMulticastLoopback(false), // this host must not take itself for the router
+		conn.SetMulticastLoopback(false), // do not mistake this host's own advertisement for the router's
 		conn.SetControlMessage(ipv6.FlagHopLimit|ipv6.FlagInterface, true))
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
@@ -105,7 +107,7 @@ func (s *routerSocket) ownHardwareAddress() []ndp.Option {
 	return []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: s.link.HardwareAddr}}
 }
 
-// send leaves the checksum and the source address to the kernel, which takes a link-local one for a destination on the link.
+// send sends a message. The kernel adds the checksum, and chooses a link-local source address because the destination is on the link.
 func (s *routerSocket) send(message ndp.Message, to netip.Addr) error {
 	data, err := ndp.MarshalMessage(message)
 	if err != nil {
@@ -128,9 +130,9 @@ func (s *routerSocket) nextAdvertisement() (netip.Addr, time.Duration, error) {
 		if !fromThisLink || !isIP || !sender.IP.IsLinkLocalUnicast() {
 			continue
 		}
-		// The options are not needed. They are left out, so that one in a format that the library refuses hides no router.
+		// Parse only the fixed part. The options are not needed, and an option that the library rejects would make it miss the router.
 		const withoutOptions = 16
-		message, _ := ndp.ParseMessage(buffer[:min(n, withoutOptions)]) // an invalid one is nil
+		message, _ := ndp.ParseMessage(buffer[:min(n, withoutOptions)]) // nil if the message is invalid
 		if advertisement, is := message.(*ndp.RouterAdvertisement); is {
 			address, _ := netip.AddrFromSlice(sender.IP)
 			return address.WithZone(s.link.Name), advertisement.RouterLifetime, nil
