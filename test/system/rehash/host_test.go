@@ -1,5 +1,10 @@
-// Package rehash_test runs the kernel side of several hosts behind a router with a static multipath route: the ring of vip/drain, the rules
-// of vip/nat and the copies of vip/conntracksync. test/system/bgp does the same with the whole product and real routers.
+// Package rehash_test checks that connections survive when an ECMP router rehashes, so that their packets arrive at another edge host.
+// It tests three packages against real kernels:
+//   - vip/drain passes packets of unknown connections around a ring of tunnels between the hosts.
+//   - vip/nat forwards Services to pods.
+//   - vip/conntracksync copies connection tracking entries to the other hosts.
+//
+// The router has a static multipath route. test/system/bgp tests the same with the complete product and real BGP routers.
 package rehash_test
 
 import (
@@ -24,30 +29,34 @@ import (
 	"headgate/vip/nat"
 )
 
-// hostVariable makes the test binary the VIP process of a host. It reads orders from its input, and answers each with a report.
+// If the environment variable hostConfigEnv holds a hostConfig in JSON, the test binary runs as the process of one edge host.
+// That process reads commands from stdin, and responds to each with its status.
 const hostVariable = "HEADGATE_TEST_REHASH_HOST"
 
 const (
-	flowPort                            = 7948
-	proxyPort, servicePort, guardedPort = 8443, 5432, 5433
+	flowPort    = 7948 // the tunnel and the replication between the hosts
+	proxyPort   = 8443 // an echo server, which runs on each host in place of nginx, and on the pod
+	servicePort = 5432 // a Service that the kernel forwards to the pod
+	guardedPort = 5433 // a Service whose source ranges admit no client
 )
 
 type setup struct {
-	Name, Settings string
-	Own            netip.Addr
-	Shared, Pods   []netip.Addr // one of each family
-	HostSource     bool         // as vip.snat: host
+	Name, Settings string       // Settings is the path of the state file of vip/nat
+	Own            netip.Addr   // the host's own address, which the tunnel uses
+	Shared, Pods   []netip.Addr // the virtual IP addresses and the pod's addresses: IPv4, then IPv6
+	HostSource     bool         // the pod sees the host's own address, as with vip.snat: host
 }
 
+// hostCommand is a message from the test to a host's process. An empty command only requests the status.
 type order struct {
-	Hosts    []drain.Host // nil: as before
-	Unsettle bool
+	Hosts    []drain.Host // the other hosts; nil leaves them unchanged
+	Unsettle bool         // announces that the router is about to rehash
 }
 
 type report struct {
 	Tunnel   *drain.TunnelStatus
 	Copies   conntracksync.Status
-	Prepared bool
+	Prepared bool // whether the router may send packets to this host
 }
 
 func TestMain(m *testing.M) {
@@ -71,7 +80,7 @@ func must(err error) {
 type process struct {
 	setup
 	hosts  atomic.Pointer[[]drain.Host]
-	shares atomic.Pointer[drain.Shares]
+	shares atomic.Pointer[drain.Shares] // how the NAT source ports are divided among the hosts
 }
 
 func (p *process) run(ctx context.Context) {
@@ -107,7 +116,7 @@ func (p *process) run(ctx context.Context) {
 	}
 }
 
-// serve forwards servicePort for everybody, and guardedPort for nobody.
+// installServiceRules makes the kernel forward servicePort and guardedPort to the pod.
 func (p *process) serve() *nat.Rules {
 	services := map[forward.Key]*forward.Service{}
 	for i, a := range p.Shared {
@@ -131,6 +140,7 @@ func (p *process) serve() *nat.Rules {
 	return rules
 }
 
+// Members and the methods below give conntracksync its view of the group of hosts.
 func (p *process) Members() map[string]netip.Addr {
 	members := map[string]netip.Addr{}
 	for _, h := range *p.hosts.Load() {

@@ -25,41 +25,43 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewall is stateful, and opens what the manual says.
+// firewallRules is a stateful firewall for the edge hosts. It opens only the ports that the manual requires, and the echo server's.
 const firewall = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
 		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
 	chain forward { type filter hook forward priority 0; policy drop; ct state invalid drop; ct status dnat accept; }
 }`
 
-// The networks behind the router. Hosts are in the first ones.
+// The numbers of the networks for the client, the pod and the virtual IP addresses (VIPs). The hosts' networks are numbered from 0.
 const clientNet, podNet, sharedNet = 10, 11, 12
 
-// at returns a machine's addresses, of IPv4 and IPv6.
+// addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
 func at(network, machine int) []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine))}
 }
 
 type options struct {
 	hosts, subnets int
-	family         int // of the tunnel, as an index into at
-	hostSource     bool
+	family         int  // the tunnel's IP family: 0 for IPv4, 1 for IPv6
+	hostSource     bool // whether the pod sees a host's own address instead of the VIP
 }
 
+// lab is a router that spreads a client's flows over several edge hosts with ECMP. All hosts have the same VIPs.
+// A host that gets a packet of another host's flow passes it on through a ring of tunnels.
 type lab struct {
 	*testing.T
 	options
 	router, client *netns.Namespace
 	lans           map[int]*netns.LAN
 	all            []*host
-	turn           int
+	turn           int // how far routeTo rotates the list of next hops
 }
 
 type host struct {
 	*netns.Namespace
 	setup
 	addresses []netip.Addr
-	process   *exec.Cmd // nil: stopped
+	process   *exec.Cmd // nil while the process is stopped
 	orders    *json.Encoder
 	reports   *json.Decoder
 }
@@ -128,7 +130,8 @@ func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace 
 	return n
 }
 
-// echo serves proxyPort. TCP begins with the name, and UDP answers with it and the sender's address.
+// startEchoServer serves proxyPort. Over TCP, it first sends its name, and then echoes what it receives.
+// Over UDP, it responds to each datagram with its name and the sender's address.
 func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
 	l.check(n.Do(func() error {
 		listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
@@ -173,7 +176,7 @@ func answer(conn net.Conn, name string) {
 	}
 }
 
-// start runs the processes of some hosts, and waits until all that run know each other.
+// start starts the processes of the given hosts, and waits until all running hosts know each other.
 func (l *lab) start(hosts ...*host) {
 	l.Helper()
 	for _, h := range hosts {
@@ -210,7 +213,8 @@ func (l *lab) ask(h *host, o order) (r report) {
 	return r
 }
 
-// introduce does what the heartbeats do, and waits for rings of this size.
+// updateMembership tells each running host which other hosts are alive, as heartbeats do in production.
+// It then waits until each host's ring has ringSize hosts, and its connection tracking entries are replicated.
 func (l *lab) introduce(ring int) {
 	l.Helper()
 	for _, h := range l.running() {
@@ -236,7 +240,8 @@ func (l *lab) introduce(ring int) {
 	}
 }
 
-// route leads the shared addresses to these hosts. Their order differs each time, so most flows move, as with a hash that is plain modulo.
+// routeTo makes the router send the VIPs to these hosts. It rotates the next hops on each call, so that most flows move to another
+// host, as on a router without consistent hashing.
 func (l *lab) route(hosts ...*host) {
 	l.Helper()
 	l.turn++
@@ -257,7 +262,7 @@ func (l *lab) route(hosts ...*host) {
 	l.shell(l.router, strings.Join(script, "\n"))
 }
 
-// packets adds up a counter of all hosts.
+// ringPackets returns the sum of one of the ring's nftables counters over all running hosts.
 func (l *lab) packets(counter string) (sum int) {
 	for _, h := range l.running() {
 		for line := range strings.Lines(l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
@@ -269,7 +274,7 @@ func (l *lab) packets(counter string) (sum int) {
 	return sum
 }
 
-// tracked counts flows of services in a host's kernel.
+// countTracked counts the connection tracking entries of Services on a host for which matches returns true.
 func (l *lab) tracked(h *host, is func(conntrack.Flow) bool) (n int) {
 	l.check(h.Do(func() error {
 		table, err := conntrack.Open(func() {})
@@ -289,7 +294,7 @@ func (l *lab) tracked(h *host, is func(conntrack.Flow) bool) (n int) {
 // flow is a TCP connection or an exchange of datagrams.
 type flow struct {
 	net.Conn
-	server string // of UDP, with the address at which it sees the client
+	server string // the server's name; for UDP, followed by the source address that the server saw
 }
 
 func (f *flow) String() string {
@@ -298,7 +303,7 @@ func (f *flow) String() string {
 
 func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 
-// dial makes so many sockets of each family. local is the first port of the client, or 0 for any.
+// dial opens perFamily sockets to each of the two VIPs. Their client ports count up from firstClientPort, or are random if that is 0.
 func (l *lab) dial(network string, port uint16, count, local int) (all []*flow) {
 	l.Helper()
 	for i := range 2 * count {
@@ -316,7 +321,7 @@ func (l *lab) dial(network string, port uint16, count, local int) (all []*flow) 
 	return all
 }
 
-// open is dial, and waits for the first answer on each flow.
+// openFlows is like dial, but also waits for the server's first response on each flow.
 func (l *lab) open(network string, port uint16, count, local int) []*flow {
 	l.Helper()
 	return l.greet(l.dial(network, port, count, local))
@@ -345,6 +350,7 @@ func (f *flow) read(length int) (string, error) {
 	return string(buffer), err
 }
 
+// queryUDP sends a datagram, repeats it every second until a response arrives, and returns the response.
 func (f *flow) query() (answer string, err error) {
 	buffer := make([]byte, 100)
 	for range waitTimeout / time.Second {
@@ -360,7 +366,7 @@ func (f *flow) query() (answer string, err error) {
 	return "", err
 }
 
-// use fails unless the flow is still the same one. TCP echoes packets of full size.
+// verify returns an error unless the flow still reaches the same server. Over TCP, it sends enough data for full-size packets.
 func (f *flow) use() error {
 	if f.isUDP() {
 		answer, err := f.query()
@@ -387,7 +393,7 @@ func (l *lab) use(when string, all []*flow) {
 	}
 }
 
-// fail prints what the hosts know of a flow.
+// failWithDump logs each host's sockets and connection tracking entries for the flow, and then fails the test.
 func (l *lab) fail(when string, f *flow, err error) {
 	l.Helper()
 	port := netip.MustParseAddrPort(f.LocalAddr().String()).Port()

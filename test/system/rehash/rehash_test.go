@@ -21,9 +21,15 @@ import (
 	"headgate/vip/drain"
 )
 
+// In these tests, each call of routeTo makes an ECMP router rehash, so that flows arrive at other edge hosts. Flows to proxyPort end
+// at a process on one host, so their packets must reach that host through a ring of tunnels. Flows to servicePort are forwarded to a
+// pod, which any host can do once it has a copy of the connection tracking entry.
+//
+// The arguments of openFlows and dial are the protocol, the port, the number of flows per IP family, and the first client port (0: any).
+
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
-// openAll begins flows of all kinds: TCP and UDP, to a process of the host and to a service.
+// openAllKinds opens TCP and UDP flows to both proxyPort and servicePort.
 func (l *lab) openAll(each int) (all []*flow) {
 	for _, network := range []string{"tcp", "udp"} {
 		all = slices.Concat(all, l.open(network, proxyPort, each, 0), l.open(network, servicePort, each, 0))
@@ -33,7 +39,8 @@ func (l *lab) openAll(each int) (all []*flow) {
 
 func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
 
-// awaitCopies keeps the flows in use until each host has those of services. UDP is copied once it has lasted two seconds.
+// awaitCopies waits until every host has a connection tracking entry for each flow to servicePort.
+// It keeps using the flows meanwhile, because a UDP flow is copied only after it has lasted two seconds.
 func (l *lab) awaitCopies(all []*flow) {
 	l.Helper()
 	deadline := time.Now().Add(waitTimeout)
@@ -55,6 +62,7 @@ func (l *lab) awaitCopies(all []*flow) {
 	}
 }
 
+// Hosts join, drain, restart and die. Only the flows that ended at a process of the dead host may break, and TCP must then get a reset.
 func TestConnectionsSurvive(t *testing.T) {
 	for name, o := range map[string]options{
 		"two subnets":       {hosts: 4, subnets: 2},
@@ -87,7 +95,7 @@ func TestConnectionsSurvive(t *testing.T) {
 			l.route(l.all...)
 			l.use("after a restart", slices.Concat(all, idle))
 			if o.hostSource {
-				return
+				return // flows whose source is a host's own address cannot survive that host's death
 			}
 
 			l.route(first)
@@ -112,6 +120,7 @@ func TestConnectionsSurvive(t *testing.T) {
 	}
 }
 
+// The hosts must pass packets to each other only when necessary.
 func TestSteadyState(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 4, subnets: 2})
@@ -120,7 +129,8 @@ func TestSteadyState(t *testing.T) {
 	proxied, services := l.open("tcp", proxyPort, 10, 0), l.open("tcp", servicePort, 10, 0)
 	l.awaitCopies(services)
 	between := func() int { return l.packets("searched") + l.packets("forwarded") }
-	// A retransmission may change the hash of a flow on these links, so each assertion gets several rounds.
+	// awaitNoIncrease waits for a round of traffic during which the counter does not change.
+	// Several rounds may be needed, because on these virtual links a retransmission can change a flow's hash.
 	quiet := func(what string, all []*flow, count func() int) {
 		product.Until(t, what, func() bool {
 			before := count()
@@ -138,7 +148,7 @@ func TestSteadyState(t *testing.T) {
 		t.Error("the router has moved no connection")
 	}
 
-	// The client closes its half, and the pod then the other one. Only the host that hands out the source port may remember it.
+	// The client and then the pod close each connection. Only the host that allocated its NAT source port may keep an entry in TIME_WAIT.
 	for _, f := range services {
 		l.check(f.Conn.(*net.TCPConn).CloseWrite())
 		if _, err := f.read(1); !errors.Is(err, io.EOF) {
@@ -155,7 +165,7 @@ func TestSteadyState(t *testing.T) {
 	})
 }
 
-// A link near the client is narrow. Its router's errors go to any host.
+// The link to the client has a small MTU. The router's ICMP errors can arrive at any host, and must still reach the flow's sender.
 func TestPathMTU(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 4, subnets: 2})
@@ -169,7 +179,7 @@ func TestPathMTU(t *testing.T) {
 	l.use("behind a narrow link", all)
 }
 
-// A host that only remembers a connection must not take the packets of a newer one from the same port.
+// A host with an old connection in TIME_WAIT must not take the packets of a new connection from the same client port.
 func TestReusedPorts(t *testing.T) {
 	t.Parallel()
 	const port = 20000
@@ -187,26 +197,28 @@ func TestReusedPorts(t *testing.T) {
 	}
 }
 
-// After a rehash, a host cannot tell its own handshakes from connections that it remembers. Another host that remembers their ports must
-// not swallow their packets.
+// After a rehash, a host's rules cannot distinguish an unfinished handshake from a socket in TIME_WAIT, so it sends such packets
+// around the ring. Other hosts that have the same client ports in TIME_WAIT must pass them on, or the handshake would never finish.
 func TestHandshakesDuringARehash(t *testing.T) {
 	t.Parallel()
 	const port = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.all...)
-	for i, h := range l.all[:2] { // two ports are remembered by the first, two by both, and two by the second
+	for i, h := range l.all[:2] { // two ports end up in TIME_WAIT on the first host, two on both hosts, and two on the second
 		l.route(h)
 		l.closeAtServer(h, l.open("tcp", proxyPort, 2, port+2*i))
 	}
 	l.route(l.all[2])
-	l.shell(l.client, fmt.Sprintf("nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
+	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
+	l.shell(l.client, fmt.Sprintf(
+		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
 	all := l.dial("tcp", proxyPort, 3, port)
 	l.route(l.all[2])
 	l.shell(l.client, "nft delete table inet slow")
 	l.use("after the handshake", l.greet(all))
 }
 
-// closeAtServer leaves connections in TIME_WAIT at their host, and nowhere at the client.
+// closeAtServer makes the server close the connections first, so that they stay in TIME_WAIT on the host but not on the client.
 func (l *lab) closeAtServer(h *host, all []*flow) {
 	for _, f := range all {
 		_, err := io.WriteString(f, closeCommand)
@@ -219,6 +231,7 @@ func (l *lab) closeAtServer(h *host, all []*flow) {
 	})
 }
 
+// The tunnel must refuse packets from a machine outside the group, from a member's unprivileged port, and to another address of the host.
 func TestTheTunnelIsForMembers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
@@ -227,7 +240,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 	target, member := l.all[0], l.all[1]
 	secondVIP := at(0, 77)[0] // on the link, so that the member reaches it with its own source address
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
-	early := l.packets("refused") // probes of a host that was not known yet
+	early := l.packets("refused") // probes that arrived before their sender was known
 	for i, from := range []struct {
 		*netns.Namespace
 		port int
@@ -244,7 +257,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 		product.Until(t, "the packet is refused", func() bool { return l.packets("refused") == early+i+1 })
 	}
 
-	// Source ranges hold for what a member passes on, too. This one has lost its own rules for services.
+	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own rules, so that it passes the packet on.
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
 	l.route(member)
 	l.check(l.client.Do(func() error {
@@ -263,7 +276,8 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 	}
 }
 
-// Administrators save their firewall with nft, load it before the tunnel exists, and flush it at each reload.
+// A saved nftables rule set must load on a machine without the tunnel device, as happens at boot.
+// The tunnel must also recover when the rules are reloaded or flushed, and when its device is deleted.
 func TestFirewallReloads(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 3, subnets: 1})
@@ -290,7 +304,8 @@ func TestFirewallReloads(t *testing.T) {
 	}
 }
 
-// While its process is stopped, nobody writes the table of a host again. The tunnel must then take nothing, not even the probes of a member.
+// If the rules are flushed while a host's process is stopped, nothing restores them. The tunnel must then fail closed.
+// It must drop even the other host's probes, so that host's ring shrinks to one.
 func TestAFlushClosesTheTunnel(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})

@@ -12,10 +12,14 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// lifetime is how long the kernel keeps an address at most after its speaker's last word.
+// This file has the scenarios in which processes crash or hang. The "speaker" is headgate's VIP process, which adds the virtual IP
+// address (VIP) to the interface and announces it. The "owner" is the host that holds the VIP, and the proxy is its nginx.
+
+// addressLifetime is the longest time for which the kernel keeps a VIP after the speaker has last refreshed it.
 const lifetime = 2500 * time.Millisecond
 
-// The dead speaker's kernel answers until the address expires; the new owner takes it at once, and clients notice nothing.
+// When the owner's speaker is killed, the other host must take the VIP at once. No request may fail, because the old host's kernel and
+// proxy keep serving until the address expires there. The VIP must not move back when the speaker restarts.
 func speakerKilled(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -27,13 +31,13 @@ func speakerKilled(t *testing.T, proxy *viplab.Proxy) {
 	e.came(t, "the speaker is killed", 1)
 	owner.StartVIP(t)
 	e.Settled(t)
-	time.Sleep(time.Second) // time for a move that must not come
+	time.Sleep(time.Second) // gives an unwanted move time to happen
 	e.came(t, "and starts again", 1)
 	e.known(t, other)
 }
 
-// What is under way when the owner's speaker dies goes on at its host, whose proxy lives: connections that are open, and those
-// that are being opened. With systemd a cleanup follows at once, without it the kernel takes the address off later.
+// When the owner's speaker is killed, its proxy must keep serving established and half-open connections. That must work both if the
+// VIP expires by itself, and if `headgate vip cleanup` removes it at once, as it does under systemd.
 func underWay(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
@@ -42,7 +46,7 @@ func underWay(t *testing.T, proxy *viplab.Proxy) {
 		other := e.Other(owner)
 		const some = 10
 		for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} {
-			time.Sleep(lifetime) // the other host's own second chance is over
+			time.Sleep(lifetime) // wait until the hosts have finished the previous move
 			opened := viplab.Open(t, e.Client, ip, some)
 			wall := viplab.OpenOnly(t, e.Client)
 			opening := viplab.Open(t, e.Client, ip, some)
@@ -81,7 +85,7 @@ func everythingKilled(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// A host that nobody could replace loses nothing by a kill -9, a stop or a cleanup of its speaker.
+// A single host has no partner to take over, so it must keep its VIPs when its speaker is killed, stopped or cleaned up.
 func alone(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web("")})
 	e.Start(t)
@@ -92,11 +96,11 @@ func alone(t *testing.T, proxy *viplab.Proxy) {
 	for range 2 {
 		h.KillVIP(t)
 		h.Cleanup(t)
-		time.Sleep(lifetime) // an address that could expire has done so
+		time.Sleep(lifetime) // long enough for the address to expire, if it could
 		h.StartVIP(t)
 		e.Settled(t)
 		h.StopVIP(t)
-		time.Sleep(lifetime) // likewise
+		time.Sleep(lifetime)
 		h.StartVIP(t)
 		e.Settled(t)
 	}
@@ -107,7 +111,7 @@ func alone(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// However it is hit, nothing is left behind and there is one owner in the end.
+// After speakers are killed at random moments, exactly one host must hold the VIP.
 func killedAtRandom(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	e.mark(t)
@@ -121,21 +125,21 @@ func killedAtRandom(t *testing.T, proxy *viplab.Proxy) {
 		h.StartVIP(t)
 	}
 	e.known(t, e.Settled(t))
-	// Whoever is killed last and never started again is swept by its cleanup.
+	// If a killed speaker never restarts, the cleanup command must leave the VIP only on the other host.
 	owner := e.Settled(t)
 	owner.KillVIP(t)
 	owner.Cleanup(t)
 	e.taken(t, e.Other(owner), "the last kill")
 }
 
-// killedAroundMoves kills the preferred host, lets it start again, and kills somebody at any instant of what follows: while
-// the preferred one looks around, takes the VIP back, or has just taken it. One of the two lives at any time, so hardly
-// anybody is refused, and clients know the owner in the end.
+// testKillsDuringPreemption restarts the speaker of the preferred host, and then kills either speaker at a random moment: before,
+// during or just after the preferred host takes the VIP back. One speaker is always alive, so very few connections may be refused.
+// In the end, the client's neighbor cache must point to the owner.
 func killedAroundMoves(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	e.Hosts[0].Settings = append(e.Hosts[0].Settings, "priority: 150")
 	e.Start(t)
-	// These clients give up before they would send a request again and learn that its connection is gone.
+	// These clients time out before TCP would retransmit a request, so a lost connection counts as a timeout and not as a refusal.
 	e.clients = []*viplab.Client{
 		viplab.NewClient(t, e.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, e.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -162,8 +166,8 @@ func killedAroundMoves(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, d := range e.noticed(t) {
 		t.Logf("%d of %d failed: %s", d.Failed, d.Attempts, d.First)
-		// A connection that is under way at the moment of an unplanned move goes on through the host of the dead speaker, unless
-		// that one was killed before anybody knew that it had the VIP.
+		// The host of a killed speaker normally keeps serving its open connections. A few connections break because a speaker can be killed
+		// before the other host has learned that it took the VIP.
 		if d.Refused > rounds/4 || d.Lasting {
 			t.Errorf("%+v, want hardly a connection that was cut", d)
 		}
@@ -171,7 +175,7 @@ func killedAroundMoves(t *testing.T, proxy *viplab.Proxy) {
 	e.known(t, e.Settled(t))
 }
 
-// A speaker that hangs loses its addresses by their lifetime, and does not ask for them when it goes on.
+// The addresses of a frozen speaker must expire. When the speaker resumes, it must not take them back.
 func stoppedAndContinued(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -185,14 +189,14 @@ func stoppedAndContinued(t *testing.T, proxy *viplab.Proxy) {
 	}
 	owner.ThawVIP(t)
 	e.Settled(t)
-	time.Sleep(time.Second) // time for a move that must not come
+	time.Sleep(time.Second) // gives an unwanted move time to happen
 	e.single(t, "the speaker hung for 10 s", 1)
 	e.known(t, other)
 	e.recovered(t, "the speaker hung for 10 s")
 }
 
-// A clock that is set moves nothing, neither on the owner's host nor on another one, and what follows is as ever: nothing that
-// hosts tell each other and no deadline is a wall clock's.
+// Setting a host's clock must not move the VIP or distort the ages in its status. Moves and failovers must also work while the clocks
+// differ, because neither messages nor deadlines use the wall clock.
 func clockJumps(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -214,14 +218,14 @@ func clockJumps(t *testing.T, proxy *viplab.Proxy) {
 					"the detector's verdict": s.Detectors[0].Since, "the last heartbeat": s.Detectors[0].Detectors[0].Heard,
 				} {
 					if age := s.Time.Sub(at); age < 0 || age > 10*time.Minute {
-						t.Errorf("%s tells %s ago for %s", h.Name, age, what)
+						t.Errorf("%s reports an age of %s for %s", h.Name, age, what)
 					}
 				}
 			}
 		}
 	}
 	const open = 10
-	for _, later := range []time.Duration{time.Hour, -time.Hour} { // between two hosts whose clocks are apart
+	for _, later := range []time.Duration{time.Hour, -time.Hour} { // planned moves between hosts whose clocks differ
 		owner, other = e.Settled(t), e.Other(e.Settled(t))
 		flows := viplab.OpenFlows(t, e.Client, viplab.Web4(), open)
 		other.SetClock(t, later)
@@ -235,7 +239,7 @@ func clockJumps(t *testing.T, proxy *viplab.Proxy) {
 		}
 		flows.Close()
 		if f := other.Status(t).Flows; len(f) == 0 {
-			t.Error("the second chance is over already")
+			t.Error("the new owner has already stopped passing old connections to the previous owner")
 		}
 	}
 	owner, other = e.Settled(t), e.Other(e.Settled(t))
@@ -244,6 +248,7 @@ func clockJumps(t *testing.T, proxy *viplab.Proxy) {
 	e.recovered(t, "the owner dies, and clocks are apart")
 }
 
+// The VIP must move to the other host when the owner's proxy is killed, and when it hangs.
 func proxyFails(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range e.Hosts {

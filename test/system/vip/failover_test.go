@@ -14,7 +14,11 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// serviceFailover keeps flows that no hash could find: their clients share a port, their pod is removed, and only the pod talks.
+// This file tests the failover of TCP and UDP Services, which the kernel of one edge host forwards to pods. That host copies its
+// connection tracking entries to the other hosts. Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses.
+
+// testServiceFailover checks that flows survive planned moves, the death of a host, and a stop. Only a copied entry can save these
+// flows: several clients use the same port, the TCP pods are no longer endpoints, and the pod sends first after each event.
 func serviceFailover(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	a, b, pods := e.Hosts[0], e.Hosts[1], e.NewPods(t, 50, 51, 52)
@@ -26,7 +30,7 @@ func serviceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	e.Start(t)
 	process := viplab.Service(model.TCP, pool4, 993)
-	process.Local = true
+	process.Local = true // a process on the edge host serves this port
 	serve := func(tcp ...int) {
 		all := slices.Concat(everyKind(pool4, pool6, 80, 50, 51), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
 		for i, s := range all {
@@ -87,7 +91,7 @@ func serviceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	copied()
 	_ = flows[0].Close()
-	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection is deleted", func() bool { return b.Tracks(t, flows[:1]) == 0 })
 	flows = flows[1:]
 
 	e.LAN.Unplug(t, a.Namespace, viplab.Interface)
@@ -104,7 +108,8 @@ func serviceFailover(t *testing.T, proxy *viplab.Proxy) {
 	survive("stopped")
 }
 
-// serviceThreeHosts loses two owners in turn. The clients were bound to their pod before the other pods came.
+// testServiceAffinityWithThreeHosts kills the active host twice in a row. Open flows and session affinity must survive both failovers.
+// The clients are bound to pod 50 before the other pods are added, so their new flows must still reach that pod.
 func serviceThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
 	pods := e.NewPods(t, 50, 51, 52)
@@ -161,7 +166,8 @@ func serviceThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// The hash still leads such a connection to its pod, and it is counted because that may fail.
+// testServiceWithoutCopy deletes the tracking entry of an open connection. Hashing must still lead it to the same pod.
+// The status must count such connections, because hashing does not always succeed.
 func serviceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	s := viplab.Service(model.TCP, pool4, 5000, 50, 51, 52)

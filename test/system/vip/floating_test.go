@@ -14,14 +14,15 @@ import (
 	"headgate/vip/floating"
 )
 
-// mockProvider routes the VIPs to the host whose hook has called it last. The client's routing table plays the provider's network, so
-// that the hosts' announcements have no effect.
+// mockProvider simulates a cloud with floating IPs. There, a virtual IP address (VIP) moves only when its new owner calls the cloud's
+// API from a hook script. The mock uses static routes on the client, so that the hosts' ARP announcements have no effect.
 type mockProvider struct {
 	*edge
 	dir string
 }
 
-// providerHook leaves its arguments in a file, and waits until the test has acted on them.
+// providerHook is the hook script, whose first argument is the host's name. It fails if the file refuse-HOST exists.
+// Otherwise it writes its arguments to request-HOST, and waits until the test creates routed-HOST.
 const providerHook = `#!/bin/sh
 cd "$(dirname "$0")"
 if [ -e "refuse-$1" ]; then echo "the API responded with 503"; exit 22; fi
@@ -37,7 +38,7 @@ func newMockProvider(t *testing.T, e *edge) *mockProvider {
 
 func (p *mockProvider) path(name string) string { return filepath.Join(p.dir, name) }
 
-// settings are the keys of vip for a host with the hook.
+// hookSettings returns the lines of the configuration section "vip" that make a host use the hook.
 func (p *mockProvider) settings(h *viplab.Host, timeout string) []string {
 	return []string{"proxyTimeout: 10s", fmt.Sprintf("hook: [%q, %s]", p.path("hook"), h.Name), "hookTimeout: " + timeout}
 }
@@ -62,10 +63,11 @@ func awaitHook(t *testing.T, h *viplab.Host, want floating.State) {
 	})
 }
 
+// testFloatingIP checks how moves and drains behave when the hook fails, is slow, or is missing. A drain hands all VIPs to another host.
 func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	p := newMockProvider(t, e)
-	// The drain of a runs into its timeout. That of b must not, however slow the machine is.
+	// The drain of host a is meant to time out. The drain of host b must not time out, however slow the machine is.
 	a, b := e.Hosts[0], e.Hosts[1]
 	a.Settings = p.settings(a, "2s")
 	b.Settings = p.settings(b, "10m")
@@ -96,7 +98,7 @@ func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	const failure = "exit status 22: the API responded with 503"
-	state := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // the fault is that of the new owner
+	state := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // only b is degraded, because its own hook fails
 	for _, h := range e.Hosts {
 		awaitHook(t, h, floating.Failing)
 		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, state[h.Name]) || !strings.Contains(out, failure) {

@@ -22,7 +22,10 @@ import (
 	"headgate/vip/ndp"
 )
 
-// The newcomer that bears the owner's name must serve nothing, and say why.
+// This file has the scenarios with misconfigured hosts, foreign machines and changing interfaces.
+// The "owner" is the edge host that holds the virtual IP address (VIP).
+
+// A host that joins under the owner's name must not take the VIP, and its status must report the duplicate name.
 func sameName(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	a, b := e.Hosts[0], e.Hosts[1]
@@ -31,7 +34,7 @@ func sameName(t *testing.T, proxy *viplab.Proxy) {
 	}
 	a.StartVIP(t)
 	e.taken(t, a, "a start")
-	time.Sleep(1500 * time.Millisecond) // of two that start within a second either may be taken for the older one
+	time.Sleep(1500 * time.Millisecond) // the older host wins, but start times within one second cannot be told apart
 	e.mark(t)
 	b.GossipName = a.Name
 	b.StartVIP(t)
@@ -39,7 +42,7 @@ func sameName(t *testing.T, proxy *viplab.Proxy) {
 		s := b.Status(t)
 		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name)
 	})
-	time.Sleep(time.Second) // time for a move that must not come
+	time.Sleep(time.Second) // gives an unwanted move time to happen
 	e.single(t, "two hosts have one name", 0)
 	b.StopVIP(t)
 	b.GossipName = b.Name
@@ -47,7 +50,8 @@ func sameName(t *testing.T, proxy *viplab.Proxy) {
 	e.Settled(t)
 }
 
-// A host with another key hears nobody: it must find out on the wire that the VIP is taken, and its status names the key.
+// A host with the wrong gossip key cannot talk to the owner. It must still detect on the link that the VIP is in use, and its status
+// must report the key mismatch.
 func wrongKey(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	a, b := e.Hosts[0], e.Hosts[1]
@@ -64,7 +68,7 @@ func wrongKey(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "the host says that its key is another one", func() bool {
 		return strings.Contains(strings.Join(b.Status(t).Degraded, "\n"), "key")
 	})
-	time.Sleep(time.Second) // time for a move that must not come
+	time.Sleep(time.Second) // gives an unwanted move time to happen
 	e.single(t, "a host has another key", 0)
 	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
 		t.Errorf("occupant %q", s.VIPs[0].Occupant)
@@ -97,13 +101,14 @@ func portTaken(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// attack is a machine that is not one of ours.
+// forger is a foreign machine that can send ARP and NDP announcements for any address.
 type attack struct {
 	namespace *netns.Namespace
 	arp       *arp.Link
 	ndp       *ndp.Link
 }
 
+// foreignMachineNumber is the last part of the foreign machine's addresses.
 const attacker = 66
 
 func newAttack(t *testing.T, e *edge) *attack {
@@ -128,7 +133,7 @@ func newAttack(t *testing.T, e *edge) *attack {
 	return a
 }
 
-// A forged announcement is reported and answered, and moves nothing.
+// The owner must report a forged announcement of its VIP, and correct it with an announcement of its own. The VIP must not move.
 func forgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -141,12 +146,12 @@ func forgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
 		}
 		e.known(t, owner)
 	}
-	netns.Eventually(t, viplab.WaitTimeout, "the conflict is told with the address of the machine", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the conflict is reported with the foreign MAC address", func() bool {
 		v := owner.Status(t).VIPs[0]
 		return v.Conflicts > 0 && v.Rival == mac.String()
 	})
 	if !strings.Contains(owner.Log(), "another machine announces a VIP") {
-		t.Error("the log does not tell")
+		t.Error("the conflict is not logged")
 	}
 	e.single(t, "announcements are forged", 0)
 	e.recovered(t, "announcements are forged")
@@ -155,7 +160,7 @@ func forgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
 // heartbeatType is the EtherType of the heartbeats on the link.
 const heartbeatType = 0x88b5
 
-// recorder keeps the heartbeats on the link that a machine hears.
+// frameRecorder captures the heartbeat frames that arrive on a socket.
 type recorder struct {
 	mu     sync.Mutex // guards frames
 	frames [][]byte
@@ -180,7 +185,7 @@ func (r *recorder) all() [][]byte {
 	return r.frames
 }
 
-// Recorded heartbeats of a host that has died must not bring it back, and invented ones must move nothing.
+// Neither replayed nor forged heartbeats may make a dead host look alive, or move the VIP.
 func forgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -206,11 +211,11 @@ func forgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	e.taken(t, other, "the owner dies")
 	frames := tape.all()
 	for begun := time.Now(); time.Since(begun) < time.Second; {
-		time.Sleep(5 * time.Millisecond) // the pace of the replay
+		time.Sleep(5 * time.Millisecond)
 		for i, f := range frames[:50] {
 			forged := append([]byte(nil), f...)
-			if i%2 == 1 { // another counter: no recording, and not sealed by anybody
-				binary.BigEndian.PutUint32(forged[len(forged)/2:], uint32(i)) //nolint:gosec // small
+			if i%2 == 1 { // modify every second frame, which invalidates its authentication code
+				binary.BigEndian.PutUint32(forged[len(forged)/2:], uint32(i)) //nolint:gosec // i is below 50
 			}
 			if err := socket.Send(forged); err != nil && !errors.Is(err, unix.ENOBUFS) {
 				t.Fatal(err)
@@ -222,14 +227,15 @@ func forgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	}
 	e.came(t, "heartbeats are replayed", 1)
 	if len(other.Status(t).Strangers) == 0 {
-		t.Error("no stranger is told: the forged frames were not seen")
+		t.Error("the status lists no rejected sender, so the forged frames were not seen")
 	}
 	owner.StartProxy(t)
 	owner.StartVIP(t)
 	e.Settled(t)
 }
 
-// A VIP that some machine has already is left to it, and the status names it. When it goes the VIP is taken.
+// If a foreign machine already uses the VIP, no host may take it, and the status must name that machine's MAC address.
+// Once the machine releases the address, a host must take it.
 func foreignMachine(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	machine := e.Join(t, attacker)
@@ -265,18 +271,18 @@ func addressDeleted(t *testing.T, proxy *viplab.Proxy) {
 	for _, a := range []netip.Prefix{netip.PrefixFrom(viplab.Web4(), 32), netip.PrefixFrom(viplab.Web6(), 128)} {
 		owner.Namespace.RemoveAddress(t, viplab.Interface, a)
 	}
-	netns.Eventually(t, viplab.WaitTimeout, "they went and came back", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "both addresses were removed and added again", func() bool {
 		return len(e.kernel.Events(t, viplab.Web4(), e.marked)) >= 2 && len(e.kernel.Events(t, viplab.Web6(), e.marked)) >= 2
 	})
 	e.taken(t, owner, "somebody deleted the addresses")
 	e.single(t, "somebody deleted the addresses", 1)
 	e.recovered(t, "somebody deleted the addresses")
 	if !strings.Contains(owner.Log(), "somebody else removed an address") {
-		t.Error("the log does not tell")
+		t.Error("the removal is not logged")
 	}
 }
 
-// networkd, when it configures an interface again, removes what it does not know and adds its own addresses again.
+// The test imitates systemd-networkd, which removes all addresses from an interface and adds only its own again. The VIP must come back.
 func reconfigured(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -326,7 +332,7 @@ func interfaceRenamed(t *testing.T, proxy *viplab.Proxy) {
 	e.known(t, e.Settled(t))
 }
 
-// rename needs an interface that is down; its addresses of IPv6 go with that.
+// renameInterface renames an interface. That requires setting it down, which removes its IPv6 addresses, so they are added again.
 func rename(t *testing.T, n *netns.Namespace, from, to string) {
 	t.Helper()
 	var own []netip.Prefix
@@ -366,7 +372,7 @@ func mtu(t *testing.T, n *netns.Namespace, bytes int) {
 	}
 }
 
-// The hosts have no address of IPv4, and share VIPs of both families anyway.
+// Hosts without an IPv4 address of their own must still be able to share IPv4 and IPv6 VIPs.
 func ipv6Only(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), NoIPv4: true})
 	e.Start(t)

@@ -21,7 +21,11 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// patientPair is two hosts with a pool that leave all addresses where they are. Nothing runs yet.
+// This file tests TCP and UDP Services on edge hosts with unusual networking, such as bridges and policy routing. The host that holds
+// a Service's virtual IP address (VIP) forwards it to pods, and copies its connection tracking entries to the standby host.
+// Numbers such as 50 and 60 are the last parts of the pods' addresses.
+
+// newPairWithPool creates two hosts with an address pool, without starting them. Their VIPs never move back by themselves.
 func patientPair(t *testing.T, proxy *viplab.Proxy) (e *edge, a, b *viplab.Host) {
 	e = open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	for _, h := range e.Hosts {
@@ -38,6 +42,7 @@ func connectAll(t *testing.T, n *netns.Namespace, all []forward.Service) (flows 
 	return flows
 }
 
+// requireFlowsSurvive makes the pods send the name of the event on every flow, and checks that all flows still work.
 func survive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, event string) {
 	t.Helper()
 	pods.Push(event)
@@ -48,16 +53,17 @@ func survive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, event string
 	}
 }
 
-// awaitCopies returns once a host has got all copies that are due: it has those of flows that are opened now.
+// awaitCopies waits until replication to a host has caught up. It opens new flows, and waits until the host has their entries.
 func (e *edge) awaitCopies(t *testing.T, h *viplab.Host, all []forward.Service) {
 	t.Helper()
-	for range 2 { // flows of one round may overtake earlier ones
+	for range 2 { // twice, because the entries of one round can overtake earlier entries
 		later := connectAll(t, e.Client, all)
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
 	}
 }
 
-// The copy of a connection has the same ends as the entry of its client, or of a router on its way.
+// The standby host is itself a client, and also routes for another client. Its own entries for those connections have the same
+// addresses and ports as the copies from the active host. The copies must not replace them.
 func serviceFromStandby(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	pods, behind, prefix := e.NewPods(t, 50), netns.New(t), netip.MustParsePrefix
@@ -78,7 +84,7 @@ func serviceFromStandby(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// public is a second network, of clients. The hosts have it on pub0.
+// publicNetwork is a second network, on the clients' side. The hosts are attached to it with the interface pub0.
 type public struct {
 	*netns.LAN
 	router *netns.Namespace
@@ -104,7 +110,8 @@ func (e *edge) newPublic(t *testing.T) public {
 	return p
 }
 
-// The owner loses the network of the nodes, of gossip and of the configured VIP. Only the pool's network is left to hand over.
+// The active host loses its main interface, which carries the gossip and leads to the nodes.
+// It must hand the Service's address over by using only the public network.
 func serviceOnSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	e.NewPods(t, 50)
@@ -125,7 +132,7 @@ func serviceOnSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	connect(t, clients.router, anyPort, s)
 }
 
-// bridge turns the interface of a host into a bridge that shows its frames to the IP firewall, as after Docker has loaded br_netfilter.
+// convertToBridge turns a host's interface into a bridge whose frames pass through the IP firewall (br_netfilter), as with Docker.
 func bridge(t *testing.T, h *viplab.Host) {
 	t.Helper()
 	if shell(t, h.Namespace, "ls /proc/sys/net/bridge 2>/dev/null || true") == "" {
@@ -145,7 +152,8 @@ func filterBridges(t *testing.T, h *viplab.Host, value string) {
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-ip6tables", value)
 }
 
-// The guests of a host's bridge reach everybody and are reached, also as clients and pods of the other host. The host is no router.
+// A virtual machine (the guest) is attached to the standby host's bridge. headgate's rules must not disturb the guest's traffic, even
+// if it is a client or a pod of the active host. The standby host must also not route packets from another network to the guest.
 func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	bridge(t, b)
@@ -170,7 +178,8 @@ func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
 	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number),
 		viplab.Address6(b.Number)))
-	shell(t, b.Namespace, "nft 'add table inet seen; add chain inet seen c { type filter hook forward priority 0; }; add rule inet seen c iifname pub0 counter'")
+	shell(t, b.Namespace, "nft 'add table inet seen; add chain inet seen c { type filter hook forward priority 0; }; "+
+		"add rule inet seen c iifname pub0 counter'")
 	netns.Eventually(t, viplab.WaitTimeout, "forwarding is on for the new interface", func() bool {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
 	})
@@ -182,7 +191,8 @@ func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// The VIP process is stopped, so the moment without rules lasts for as long as the test needs.
+// After `nft flush ruleset`, open flows must keep working, and new connections must wait instead of being refused.
+// The test freezes the VIP process, which would otherwise restore the rules at once.
 func serviceFlushed(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
 	h, pods := e.Hosts[0], e.NewPods(t, 50)
@@ -195,7 +205,7 @@ func serviceFlushed(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, "nft flush ruleset")
 	survive(t, flows, pods, "without-rules")
 	for _, s := range all {
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // no answer may come, however long one waits
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // a short wait is enough, because no response is expected
 		_, err := viplab.Dial(ctx, e.Client, anyPort, s.Key)
 		if cancel(); errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s is refused while its rules are missing", s.Key)
@@ -209,7 +219,8 @@ func serviceFlushed(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// failure returns the remedy that doctor gives for a failed check, up to the first comma, where the explanation begins.
+// awaitDoctorFix checks that `headgate doctor` reports a failure that matches the pattern, and returns the suggested command.
+// The command is the part of the fix before the first comma.
 func failure(t *testing.T, h *viplab.Host, words string) (command string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
@@ -221,7 +232,8 @@ func failure(t *testing.T, h *viplab.Host, words string) (command string) {
 	return command
 }
 
-// One host cannot forward IPv4 on its bridge. It gives away that address alone, and serves it once the remedy is applied.
+// With br_netfilter on for IPv4, host a cannot forward IPv4 Services on its bridge. It must hand over only the IPv4 address, and must
+// serve that address again once the suggested fix is applied.
 func serviceOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	bridge(t, a)
@@ -254,7 +266,8 @@ func serviceOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	connectAll(t, e.Client, all)
 }
 
-// The default route leads to a router that knows nothing of the clients. Only rules for the source lead back to them.
+// The host's default route does not lead to the clients. Replies reach them only through the administrator's `ip rule from ...` rules.
+// headgate must add equivalent rules that match a packet mark, restore them after a flush, and remove them with the last Service.
 func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	router, far4, far6 := e.newPublic(t).router, netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
@@ -272,18 +285,19 @@ func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	served := func() {
 		t.Helper()
-		netns.Eventually(t, viplab.WaitTimeout, "a twin and a jump in each family", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "headgate has added two rules for each IP family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
 		for i, s := range outer {
 			connect(t, router, netip.AddrPortFrom([]netip.Addr{far4, far6}[i/2], 0), s)
-			connect(t, router, anyPort, s) // from the rule's network: the rule must not lead the request away from the pod
+			connect(t, router, anyPort, s) // this client's own address matches the rule, but its requests must still reach the pod
 		}
-		connectAll(t, e.Client, inner) // the same pod, but no rule
+		connectAll(t, e.Client, inner) // these reach the same pod, but match no rule
 	}
 	served()
 	saved := filepath.Join(t.TempDir(), "rules")
-	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171") // as systemd-networkd does
+	// systemd-networkd also removes headgate's routing rules, which have protocol 171.
+	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171")
 	served()
 
 	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1") // a fault that headgate must report
@@ -297,7 +311,8 @@ func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	})
 }
 
-// The router sends two blocks to the VIP. Their addresses would otherwise fall into different groups.
+// The router sends two address blocks to the VIP as their next hop. With the setting vip.routed, Service addresses from those blocks
+// must always move together with that VIP. Without the setting they could end up on another host, so doctor must warn.
 func serviceRoutedBlock(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	pods, address := e.NewPods(t, 50), netip.MustParseAddr
@@ -344,7 +359,7 @@ func serviceRoutedBlock(t *testing.T, proxy *viplab.Proxy) {
 	b.KillVIP(t)
 	survive(t, flows, pods, "died")
 	a.Daemon(t).Set(t.Context(), viplab.Desire(all[:4]...))
-	netns.Eventually(t, viplab.WaitTimeout, "an address goes with its service", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the address of a deleted Service is removed", func() bool {
 		return !hasAddress(t, a, address("198.18.0.6"))
 	})
 	connectAll(t, e.Client, all[:4])

@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// A host whose key file is damaged starts with the keys of its last run, joins its partner, and reports the file.
+// Edge hosts protect their gossip with a shared key. A host whose key file is damaged must start with the keys of its last run, join
+// its partner, and report the damaged file.
 func damagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
@@ -29,8 +30,9 @@ func damagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// A rotation of the key whose host is killed at any of its steps keeps nobody out: the hosts hear each other with the keys that
-// they have then, the VIP stays where it is unless its owner was killed, and --finish leaves all with one key.
+// testKeyRotationInterrupted kills the host that runs a key rotation at a random step. The hosts must still be able to talk to each
+// other, and the virtual IP address must not move unless its owner was killed. `rotate-key --finish` must then leave all hosts with
+// the same single key.
 func rotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
@@ -43,9 +45,9 @@ func rotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_, _ = by.Command(t, "gossip", "rotate-key") // its host is killed meanwhile, or not
+			_, _ = by.Command(t, "gossip", "rotate-key") // fails if the kill comes before the rotation ends
 		}()
-		// Each step changes the file, the first one that of this host.
+		// The first step of a rotation changes the initiator's keyring file.
 		keyring := filepath.Join(by.Dir(), "state", "gossip.keyring")
 		before := read(t, keyring)
 		netns.Eventually(t, viplab.WaitTimeout, "the rotation begins", func() bool { return read(t, keyring) != before })
@@ -75,9 +77,9 @@ func rotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
-	t.Logf("%d of %d rotations were cut", cut, rounds)
+	t.Logf("%d of %d rotations were interrupted", cut, rounds)
 	if cut == 0 {
-		t.Error("none was interrupted: nothing was tried")
+		t.Error("no rotation was interrupted, so the test proved nothing")
 	}
 }
 
