@@ -48,7 +48,7 @@ clusters: [{name: c, cluster: {server: "https://192.0.2.2:6443", certificate-aut
 users: [{name: u, user: {tokenFile: /srv/secrets/token}}]
 `
 
-// carried are the files of edge2 that every restored host must get.
+// restoredEverywhere are the files of the host edge2 that must be restored on any host.
 var carried = map[string]string{
 	"/etc/headgate/kubeconfig":             kubeconfig,
 	"/etc/headgate/gossip.key":             "key",
@@ -76,6 +76,7 @@ var carried = map[string]string{
 	"/var/lib/headgate/applied-manifests/audit.lua/1.json": "{}",
 }
 
+// hostOnly are the credentials that must be restored on edge2 itself, but not on a partner (another host of its group).
 var hostOnly = map[string]string{"/var/lib/headgate/credentials.json": "[]", "/var/lib/headgate/default.key": "key"}
 
 var neverCarried = map[string]string{
@@ -93,8 +94,10 @@ var neverCarried = map[string]string{
 	"/etc/headgate/.headgate.yaml.accepted": "gossip: {bind: 192.0.2.12}",
 }
 
+// logs must be restored as empty files.
 var logs = map[string]string{"/var/log/headgate/access.log": "a request", "/var/log/headgate/own.log": "a request"}
 
+// newHost returns a freshly installed host with one network interface. Its file system is a temporary folder.
 func newHost(t *testing.T, name, iface string, addresses ...string) Host {
 	t.Helper()
 	i := setup.Interface{Name: iface}
@@ -106,7 +109,8 @@ func newHost(t *testing.T, name, iface string, addresses ...string) Host {
 	return h
 }
 
-// newEdge2 returns a host that uses every kind of file, and that owns a VIP and an address of a pool.
+// newEdge2 returns a host that uses every kind of file. Besides its own address .12, it currently has the virtual IP .10 and the load
+// balancer address .20.
 func newEdge2(t *testing.T) Host {
 	t.Helper()
 	h := newHost(t, "edge2", "eth0", "192.0.2.12/24", "192.0.2.10/24", "192.0.2.20/32")
@@ -168,6 +172,7 @@ func backUp(t *testing.T, h Host) *Archive {
 	return a
 }
 
+// restore plans and applies a restore. saved is the path of the archive with the files that it replaced.
 func restore(t *testing.T, h Host, a *Archive, o Options) (p *Plan, saved string) {
 	t.Helper()
 	p, err := h.Plan(a, o)
@@ -243,7 +248,7 @@ func TestRestoreKeepsOwnersAndModes(t *testing.T) {
 	a := backUp(t, old)
 	for i, e := range a.Entries {
 		if e.Owner.User != "" {
-			a.Entries[i].Owner.UID = 4711 // the same names have other numbers on another host
+			a.Entries[i].Owner.UID = 4711 // The restore must go by user name, because IDs differ between hosts.
 		}
 	}
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
@@ -286,6 +291,8 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 	}
 }
 
+// Each case backs up the host edge2 (eth0, 192.0.2.12/24) with the given configuration, and plans a restore on a host with the given
+// hostname, interface and address. It expects either an error, or a line among the plan's changes and to-dos.
 func TestHostSpecificValues(t *testing.T) {
 	const named = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
@@ -321,6 +328,7 @@ func TestHostSpecificValues(t *testing.T) {
 	}
 }
 
+// A restore on a host in use must save every file that it replaces or removes, and must leave extra plugins, system files and logs alone.
 func TestRestoreLosesNoExistingFile(t *testing.T) {
 	a := backUp(t, newEdge2(t))
 	used := newHost(t, "edge2", "eth0", "192.0.2.12/24")
@@ -412,6 +420,7 @@ func TestPlanRefusesWhatCannotBeRestored(t *testing.T) {
 	wantError(t, err, config.DefaultFile+":1")
 }
 
+// plantLink creates a symbolic link that the unprivileged user owns.
 func plantLink(t *testing.T, h Host, path, target string) {
 	t.Helper()
 	must(t, os.Symlink(target, h.Root+path))

@@ -16,13 +16,14 @@ import (
 	"headgate/sync/assemble"
 )
 
-// Options say how this host differs from the one of the backup. The zero value finds that out by itself.
+// Options describes how the host being restored differs from the host that was backed up. With the zero value, that is detected
+// automatically.
 type Options struct {
-	// SameHost says that this host replaces the one of the backup, even if it has another host name.
+	// SameHost means that this host replaces the backed-up host, even if it has another hostname.
 	SameHost bool
-	// Name is this host's name in the group.
+	// Name is this host's member name in its high-availability group.
 	Name string
-	// Addresses replace those of the old host.
+	// Addresses replace the old host's addresses in the configuration.
 	Addresses []netip.Addr
 	// Interface replaces vip.interface, and interfaces that this host lacks.
 	Interface string
@@ -55,7 +56,7 @@ type Plan struct {
 	Config config.Config
 	// Member is the name that the host will have in the group.
 	Member string
-	// FromPartner is true if the backup is of another member.
+	// FromPartner is true if the backup was made on another member of the group.
 	FromPartner bool
 
 	Steps []Step
@@ -63,7 +64,7 @@ type Plan struct {
 	Conflicts []string
 	// Changes are the differences between the configuration in the backup and the restored one.
 	Changes []string
-	// Todo is what the administrator must still do or check.
+	// Todo lists the steps that the administrator must still do or check.
 	Todo []string
 
 	tree       tree
@@ -186,7 +187,7 @@ func (p *Plan) planEntry(e Entry) error {
 	return nil
 }
 
-// existing returns what this host has at the path of an entry. It does not read a log.
+// readExisting returns the file or folder that this host has at an entry's path. The content of a log is not read.
 func (p *Plan) existing(e Entry) (Entry, error) {
 	file, err := p.tree.open(e.Path)
 	if err != nil {

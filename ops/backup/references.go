@@ -22,7 +22,9 @@ import (
 	"headgate/sync/nginx/includes"
 )
 
-// This file finds the files that are named by other files, instead of by the configuration itself.
+// This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's
+// command line or an nginx directive. To "require" a path means not to archive it, but to tell the administrator to install it on a
+// restored host.
 
 // addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
 func (c *collector) addCommand(program string, args []string, neededBy string) {
@@ -31,7 +33,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 		if _, value, isOption := strings.Cut(arg, "="); isOption {
 			arg = value
 		}
-		// An argument may also be the program's log or PID file.
+		// Skip arguments that are probably the program's log or PID file.
 		if !filepath.IsAbs(arg) || isBelow(arg, "/var/log", "/run", "/var/run") {
 			continue
 		}
@@ -41,8 +43,8 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 	}
 }
 
-// addProgram adds a script or a program of the administrator. A binary of the distribution, and the interpreter of a script, become
-// requirements instead, because they need their packages.
+// addProgram archives a script, or a program that the administrator has installed. A binary from the distribution and a script's
+// interpreter are only required, because they must be installed from their packages.
 func (c *collector) addProgram(path, neededBy string) {
 	if !filepath.IsAbs(path) {
 		c.require(path, neededBy)
@@ -83,10 +85,11 @@ func (c *collector) requireSearchPath(searchPath, neededBy string) {
 // addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context.
 func (c *collector) addKubeconfigFiles(path string) {
 	path = fromWorkingDirectory(path)
-	text, _ := textfile.Decode(c.entries[path].Content) // what cannot be decoded cannot be loaded either
+	text, _ := textfile.Decode(c.entries[path].Content) // Invalid text is reported when it fails to load below.
 	kubeconfig, err := clientcmd.Load(text)
 	if err != nil {
-		c.warn("%s is not a valid kubeconfig, so the files that it names are not in the backup", path) // err may quote a token
+		// Do not print err, because it may quote a token.
+		c.warn("%s is not a valid kubeconfig, so the files that it names are not in the backup", path)
 		return
 	}
 	current := kubeconfig.Contexts[kubeconfig.CurrentContext]
@@ -137,13 +140,14 @@ func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
 // `location /etc/passwd { deny all; }`, the argument is a URL path.
 var inputDirective = regexp.MustCompile(`^(\w+_(file|certificate|certificate_key|crl|dhparam|ticket_key)|geoip(2|_country|_city|_org))$`)
 
-// addDirectiveFiles adds what the administrator's nginx directives need. nginx refuses a whole file if one of those is missing.
+// addDirectiveFiles adds the files that the administrator's custom nginx directives reference. nginx rejects a whole configuration
+// file if one of them is missing.
 func (c *collector) addDirectiveFiles(includeDir string) {
 	for _, e := range c.sorted() {
 		if !isDirectiveFile(e, includeDir) {
 			continue
 		}
-		text, _ := textfile.Decode(e.Content) // what cannot be decoded cannot be parsed either
+		text, _ := textfile.Decode(e.Content) // Invalid text is reported when it fails to parse below.
 		directives, err := nginxsyntax.Parse(string(text))
 		if err != nil {
 			c.warn("%s: %v; the files that it names are not in the backup", e.Path, err)
@@ -152,6 +156,7 @@ func (c *collector) addDirectiveFiles(includeDir string) {
 	}
 }
 
+// isDirectiveFile reports whether an entry is a file of custom nginx directives: includeDir/CONTEXT/*.conf.
 func isDirectiveFile(e Entry, includeDir string) bool {
 	folder := filepath.Dir(e.Path)
 	inContext := slices.Contains(nginxconf.Contexts(), nginxconf.Context(filepath.Base(folder)))
@@ -192,7 +197,7 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
 	inUse := map[string][]byte{}
 	includesFile := filepath.Join(string(c.tree), assemble.PathsOf(settings).Includes)
-	_ = account.AsOwner(func() error { // the daemon reports a damaged copy
+	_ = account.AsOwner(func() error { // Errors are ignored, because the daemon reports a damaged copy.
 		files, err := includes.Load(includesFile)
 		for _, file := range files {
 			inUse[filepath.Join(settings.Proxy.IncludeDir, string(file.Context), file.Name)] = file.Text

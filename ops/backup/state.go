@@ -11,12 +11,12 @@ import (
 	"headgate/sync/assemble"
 )
 
-// stateFolder says which files of stateDir a backup carries. It carries every file that is not listed here, so a new state file is
-// never forgotten.
+// stateFolder decides which files in the daemon's stateDir go into a backup. Every file that is not excluded here is included, so a
+// new kind of state file is never forgotten.
 type stateFolder struct {
 	path     string
 	excluded []string
-	hostOnly []string
+	hostOnly []string // backed up, but restored only on the same host
 }
 
 func stateFolderOf(c config.Config) stateFolder {
@@ -24,7 +24,8 @@ func stateFolderOf(c config.Config) stateFolder {
 	vipPaths := vipclient.PathsOf(c)
 	in := func(name string) string { return filepath.Join(c.StateDir, name) }
 
-	// The daemon rebuilds these from the cluster and the group. Old versions would do harm: a pod's address may be another pod's by now.
+	// The daemon rebuilds these files from the cluster and the other hosts. Old versions would do harm, because a pod's address may
+	// belong to another pod by now.
 	rebuilt := []string{
 		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, in("expected-files.json"), paths.Served, in("clusters/endpoints"), paths.HomeCopy,
@@ -49,7 +50,7 @@ func (s stateFolder) isAppliedPlugin(e Entry) bool {
 	return e.isFolder() && filepath.Dir(e.Path) == filepath.Join(s.path, "applied-manifests") && filepath.Ext(e.Path) == ".lua"
 }
 
-// excludes reports whether a path is a state file that no backup carries. That includes temporary files, locks and damaged files.
+// excludes reports whether a state file is left out of backups. Temporary files, locks and damaged files always are.
 func (s stateFolder) excludes(path string) bool {
 	isTemporary := strings.HasPrefix(filepath.Base(path), ".") || strings.HasSuffix(path, ".lock")
 	isDamaged := strings.HasSuffix(path, statefile.Aside(""))

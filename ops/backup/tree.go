@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// folderModeBits are the bits of a folder's mode that a backup keeps. Of a file it keeps only the permissions, and never setuid.
+// folderModeBits are the bits of a folder's mode that a backup keeps. For a file, it keeps only the permissions, and never setuid.
 const folderModeBits = fs.ModePerm | fs.ModeSetgid | fs.ModeSticky
 
 // maxLinks is the number of symbolic links that Linux follows in one path.
@@ -154,7 +154,8 @@ func readContent(file *os.File, limit int) ([]byte, error) {
 	return content, err
 }
 
-// inFolder calls do with the open folder of a path and the path's last name, and then makes the change survive a power loss.
+// inFolder opens the parent folder of path, and calls do with its file descriptor and the base name. It then syncs the folder, so that
+// the change survives a power loss.
 func (t tree) inFolder(path string, do func(folder int, name string) error) error {
 	folder, err := t.open(filepath.Dir(path))
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// state redacts the daemon's objects once more: its hashes would confirm a guess, and it may be of a release that hides less.
+// collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon already redacts it,
+// but it is redacted again: the daemon's hashes could confirm a guessed secret, and an older daemon may hide less.
 func state(ctx context.Context, g *gathering) ([]byte, error) {
 	text, err := admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
@@ -40,11 +41,12 @@ func nginxConf(_ context.Context, g *gathering) ([]byte, error) {
 	return nginxconf.Redacted(text, g.scrubber.hash), err
 }
 
-// harmlessApplied matches the places in difference.Answer whose texts are shown. Its options are not among them: they hold headers and
-// snippets, and config.txt has what may be shown of them.
+// safeAppliedPath matches the JSON paths in the daemon's report of its applied configuration that hold no secrets. /options is not
+// among them, because it has headers and snippets; config.txt shows its safe parts.
 var harmlessApplied = regexp.MustCompile(`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
 	`stateDir|lastGood|manifests|ingressNginx|problems|config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|Params/(Name|Variable))))(/|$)`)
 
+// collectApplied returns the daemon's report of its applied configuration, redacted.
 func applied(ctx context.Context, g *gathering) ([]byte, error) {
 	text, err := admin.AskApplied(ctx, g.Config.RuntimeDir, "")
 	if err != nil {
@@ -59,7 +61,8 @@ func applied(ctx context.Context, g *gathering) ([]byte, error) {
 	return json.Marshal(g.scrubber.applied("", answer))
 }
 
-// applied hides the texts of a value at a place, and the hashes of bodies.
+// redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value. The keys below /pointers and
+// /bodies are redacted too, because they can contain hashes of secret content.
 func (s *scrubber) applied(place string, value any) any {
 	if harmlessApplied.MatchString(place) {
 		return value

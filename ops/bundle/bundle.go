@@ -1,6 +1,6 @@
-// Package bundle writes the archive of `headgate support-bundle`: configuration, state, status, logs, nginx.conf, VIPs, network
-// settings and metrics. Secrets always appear as hashes. Each part is written without them, and is then searched for them once more.
-// If a part cannot be collected, manifest.json says so, and the other parts are still written.
+// Package bundle writes the archive of `headgate support-bundle`: configuration, state, status, logs, nginx.conf, virtual IPs, network
+// settings and metrics. Secrets appear only as hashes. Each file is generated without secrets, and is then searched for them as a
+// second line of defense. If a file cannot be collected, manifest.json says why, and the other files are still written.
 package bundle
 
 import (
@@ -16,19 +16,19 @@ import (
 	"headgate/config"
 )
 
-// Subject is what the bundle is about.
+// Subject describes the installation to report on.
 type Subject struct {
 	Config config.Config
-	File   string // of the configuration; "" where there is none
-	// Version is what `headgate version -o json` prints.
+	File   string // the path of the configuration file, or ""
+	// Version is the output of `headgate version -o json`.
 	Version any
-	// Doctor makes the report of `headgate doctor`, as JSON.
+	// Doctor returns the report of `headgate doctor` as JSON.
 	Doctor func(context.Context) ([]byte, error)
-	// Now stands in the manifest and on the files.
+	// Now is the timestamp of the manifest and the files.
 	Now time.Time
 }
 
-// Manifest says what is in the bundle, and what is missing and why.
+// Manifest lists the files in the bundle, and the error for each file that could not be collected completely.
 type Manifest struct {
 	Made    time.Time         `json:"made"`
 	Files   []string          `json:"files"`
@@ -42,23 +42,23 @@ const manifestName = "manifest.json"
 type part struct {
 	name   string
 	gather func(context.Context, *gathering) ([]byte, error)
-	// scrub is chosen by who may have written into it.
+	// scrub removes secrets. Logs need a stricter function, because they contain text from clients.
 	scrub func(*scrubber, []byte) []byte
 }
 
-// gathering is the making of one bundle.
+// collector holds the state for writing one bundle.
 type gathering struct {
 	Subject
 	scrubber *scrubber
 }
 
-// errNone reports that there is nothing of the kind on this host, which is not a fault.
+// errNotApplicable means that a file does not apply to this host. It is skipped without being reported.
 var errNone = errors.New("there is none")
 
-// partTimeout bounds the gathering of a file; doctor waits for hosts that do not answer.
+// partTimeout limits the time to collect one file. It is long because doctor waits for unresponsive hosts.
 const partTimeout = 90 * time.Second
 
-// Write gathers everything and writes the archive to w. The error is that of w alone.
+// Write collects all files and writes them to w as tar.gz. It fails only if writing fails.
 func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
 	g := &gathering{Subject: s, scrubber: newScrubber()}
 	learnSecrets(g.scrubber, s.Config)
@@ -101,7 +101,7 @@ func (g *gathering) one(ctx context.Context, p part) ([]byte, error) {
 	return p.scrub(g.scrubber, text), err
 }
 
-// folder is what the archive unpacks into.
+// folder is the top-level folder in the archive.
 const folder = "headgate-support/"
 
 func (g *gathering) add(archive *tar.Writer, name string, text []byte) error {
@@ -115,6 +115,7 @@ func (g *gathering) add(archive *tar.Writer, name string, text []byte) error {
 	return nil
 }
 
+// indentedJSON encodes v, or passes err through. That allows calls such as indentedJSON(fetch()).
 func indented(v any, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err

@@ -27,7 +27,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// parts are the files, in the order in which somebody reads them.
+// parts lists the files of a support bundle in reading order. Each has a name, a function that collects its content, and a function
+// that removes secrets from it.
 func parts() []part {
 	return []part{
 		{"version.json", func(_ context.Context, g *gathering) ([]byte, error) { return indented(g.Version, nil) }, (*scrubber).text},
@@ -64,20 +65,20 @@ func parts() []part {
 		{"error.log", func(_ context.Context, g *gathering) ([]byte, error) {
 			p := assemble.PathsOf(g.Config)
 			if !filepath.IsAbs(p.ErrorLog) {
-				return nil, errNone // in the journal
+				return nil, errNone // The log goes to the journal.
 			}
 			return g.ours(func() ([]byte, error) { return tail(p.ErrorLog) })
 		}, (*scrubber).log},
 		{"nginx.out", func(_ context.Context, g *gathering) ([]byte, error) {
 			if g.Config.Proxy.Mode == config.External {
-				return nil, errNone // in the journal
+				return nil, errNone // The output goes to the journal.
 			}
 			return g.ours(func() ([]byte, error) { return tail(assemble.PathsOf(g.Config).Output) })
 		}, (*scrubber).log},
 	}
 }
 
-// operation gathers the answer of an operation of the API.
+// collectFromAPI returns a function that fetches a path of the daemon's admin API.
 func operation(path string) func(context.Context, *gathering) ([]byte, error) {
 	return func(ctx context.Context, g *gathering) ([]byte, error) {
 		var answer json.RawMessage
@@ -95,7 +96,7 @@ func problems(ctx context.Context, g *gathering) ([]byte, error) {
 	return indented(s.Problems, err)
 }
 
-// kubeconfigs summarizes the kubeconfig of each cluster. One that cannot be read does not hide the others.
+// collectKubeconfigs summarizes the kubeconfig of each cluster. If one cannot be read, the others are still returned.
 func kubeconfigs(_ context.Context, g *gathering) ([]byte, error) {
 	paths := g.Config.Kubeconfigs()
 	if len(paths) == 0 {
@@ -146,10 +147,10 @@ func vipMetrics(ctx context.Context, g *gathering) ([]byte, error) {
 	return metrics(ctx, g.Config.VIP.MetricsListen)
 }
 
-// mostBytes bounds each file of the bundle that others write.
+// maxFileBytes limits how much is read from a file or a metrics endpoint.
 const mostBytes = 16 << 20
 
-// metrics asks a listener on loopback.
+// fetchMetrics fetches the Prometheus metrics from a local listen address.
 func metrics(ctx context.Context, listen string) ([]byte, error) {
 	if listen == "" {
 		return nil, errNone
@@ -163,11 +164,12 @@ func metrics(ctx context.Context, listen string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ask for metrics: %w", err)
 	}
-	defer func() { _ = res.Body.Close() }() // it was read
+	defer func() { _ = res.Body.Close() }()
 	return io.ReadAll(io.LimitReader(res.Body, mostBytes))
 }
 
-// ours reads what daemon or proxy may write.
+// readAsDaemonUser calls read with the permissions of the user who owns headgate's folders. That user can write there, and could
+// otherwise make root read any file through a symbolic link.
 func (g *gathering) ours(read func() ([]byte, error)) (text []byte, err error) {
 	err = account.AsOwner(func() error {
 		text, err = read()
@@ -176,25 +178,26 @@ func (g *gathering) ours(read func() ([]byte, error)) (text []byte, err error) {
 	return text, err
 }
 
+// readFile reads up to maxFileBytes. O_NONBLOCK keeps it from hanging on a FIFO.
 func file(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // one of our own
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path is fixed or comes from the configuration
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // it was read
+	defer func() { _ = f.Close() }()
 	return io.ReadAll(io.LimitReader(f, mostBytes))
 }
 
 // tail reads the end of a log.
 func tail(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // one of our own
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path comes from the configuration
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errNone
 	}
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // it was read
+	defer func() { _ = f.Close() }()
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -207,7 +210,7 @@ func tail(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, mostBytes))
 }
 
-// journal reads what our units logged, where there is a journal.
+// collectJournal returns the recent log of headgate's systemd units, if the host has a journal.
 func journal(ctx context.Context, _ *gathering) ([]byte, error) {
 	const lines = "20000"
 	path, err := exec.LookPath("journalctl")
@@ -228,7 +231,7 @@ func journal(ctx context.Context, _ *gathering) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// host is the machine and its load.
+// collectHostInfo describes the kernel, the distribution, the load and the resource limits.
 func host(context.Context, *gathering) ([]byte, error) {
 	var b bytes.Buffer
 	var name unix.Utsname
@@ -248,7 +251,7 @@ func host(context.Context, *gathering) ([]byte, error) {
 	return b.Bytes(), errors.Join(missing...)
 }
 
-// files lists our folders with modes, owners and sizes: what is in them holds keys.
+// listFiles lists headgate's folders with modes, owners and sizes. It omits the contents, which include private keys.
 func files(_ context.Context, g *gathering) ([]byte, error) {
 	var b bytes.Buffer
 	var missing []error
@@ -263,11 +266,11 @@ func files(_ context.Context, g *gathering) ([]byte, error) {
 				return nil
 			}
 			if entry.IsDir() && entry.Name() == "lua" {
-				return fs.SkipDir // hundreds of files that follow from the version
+				return fs.SkipDir // hundreds of files that depend only on the release
 			}
 			info, err := os.Lstat(path)
 			if err != nil {
-				return nil //nolint:nilerr // gone meanwhile
+				return nil //nolint:nilerr // the file was deleted in the meantime
 			}
 			fmt.Fprintf(&b, "%s %s %10d %s %s\n", info.Mode(), ownerOf(path), info.Size(), info.ModTime().UTC().Format("2006-01-02T15:04:05Z"), path)
 			return nil
@@ -285,7 +288,7 @@ func ownerOf(path string) string {
 	return fmt.Sprintf("%d:%d", stat.Uid, stat.Gid)
 }
 
-// network is what the kernel knows of links, addresses, routes, rules and neighbours.
+// collectNetwork lists the kernel's links, addresses, routes, routing rules and neighbours.
 func network(context.Context, *gathering) ([]byte, error) {
 	var b bytes.Buffer
 	links, linkErr := netlink.LinkList()

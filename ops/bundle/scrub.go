@@ -15,12 +15,13 @@ import (
 	"strings"
 )
 
-// scrubber puts hashes in the place of secrets: of those that it has learned, in every form that they are written in, and of what
-// looks like one. The hashes are keyed with random bytes that nobody keeps: equal secrets are seen to be equal within one
-// bundle, and not even a short password can be guessed from its hash.
+// scrubber replaces secrets in a support bundle with hashes. It finds the secrets that it was told about, in all common encodings, and
+// any text that looks like a secret.
+// The hashes use a random key that is never saved. So equal secrets can be recognized within one bundle, but not even a short password
+// can be guessed from its hash.
 type scrubber struct {
 	key   [32]byte
-	known []string // the longest first
+	known []string // sorted longest first, so that a whole secret is replaced before its parts
 }
 
 func newScrubber() *scrubber {
@@ -29,11 +30,12 @@ func newScrubber() *scrubber {
 	return s
 }
 
-// leastSecret is the length below which a secret is not looked for: it would be found in every text. Such a one is never
-// written in the first place.
+// minSecretLength is the shortest secret that is searched for, because shorter strings would match everywhere. Short secrets are
+// protected only by never being written to the bundle.
 const leastSecret = 6
 
-// learn takes a secret. Each line of a longer text is one of its own: a key is sometimes wrapped again.
+// learn registers a secret and its encodings. Each long line also counts as a secret, because a key may appear with other line breaks
+// or indentation.
 func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
 	forms := []string{
@@ -54,7 +56,7 @@ func (s *scrubber) learn(secret string) {
 	slices.SortStableFunc(s.known, func(a, b string) int { return len(b) - len(a) })
 }
 
-// escaped is the secret as it stands in JSON.
+// jsonEscaped returns the secret as it appears inside a JSON string.
 func escaped(secret string) string {
 	text, err := json.Marshal(secret)
 	if err != nil {
@@ -63,29 +65,30 @@ func escaped(secret string) string {
 	return strings.Trim(string(text), `"`)
 }
 
-// hash stands for a secret.
+// hash returns the placeholder for a secret, such as "[secret 0a1b2c3d4e5f]".
 func (s *scrubber) hash(secret string) string {
 	mac := hmac.New(sha256.New, s.key[:])
 	_, _ = mac.Write([]byte(secret)) // never fails
 	return "[secret " + hex.EncodeToString(mac.Sum(nil))[:12] + "]"
 }
 
-// What looks like a secret, whoever wrote it: private keys in PEM, also within JSON; JSON Web Tokens (RFC 7519); credentials of
-// HTTP (RFC 9110 section 11.4) and in URLs; cookies; words with a value behind them.
+// These patterns match text that looks like a secret: PEM private keys (also inside JSON), JSON Web Tokens (RFC 7519), HTTP
+// credentials (RFC 9110 section 11.4), credentials in URLs, cookies, and assignments such as "password=...". If a pattern has capture
+// groups, the second one is the secret.
 var (
 	pemKey      = regexp.MustCompile(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|\z)`)
 	webToken    = regexp.MustCompile(`\beyJ[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]*`)
 	credentials = regexp.MustCompile(`(?i)\b((?:bearer|basic|digest) +)([A-Za-z0-9+/._~=-]{8,})`)
 	inURL       = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)
-	userInURL   = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // some servers take a token for the user
+	userInURL   = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // Some servers accept a token as the user name.
 	cookie      = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)
 	valued      = regexp.MustCompile(`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
 	joining     = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
-	userList    = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // is named by the hash of its passwords
+	userList    = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
 	query       = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
 )
 
-// text scrubs a file of the bundle.
+// scrubText replaces all known and suspected secrets in a file.
 func (s *scrubber) text(in []byte) []byte {
 	out := string(in)
 	for _, secret := range s.known {
@@ -102,10 +105,10 @@ func (s *scrubber) text(in []byte) []byte {
 	return []byte(out)
 }
 
-// log scrubs what clients may have written into: queries hold tokens of all kinds.
+// scrubLog is like scrubText, but also hides query strings, because clients put all kinds of tokens there.
 func (s *scrubber) log(in []byte) []byte { return []byte(s.second(query, string(s.text(in)))) }
 
-// second replaces the second group of each match.
+// hashSecondGroup replaces the second capture group of each match with its hash, unless the group is already a placeholder.
 func (s *scrubber) second(r *regexp.Regexp, text string) string {
 	var out bytes.Buffer
 	last := 0

@@ -23,18 +23,18 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// learnSecrets gives the scrubber every secret of this host that the user can read. Others can only appear in what the processes report, and
-// those redact them themselves.
+// learnSecrets tells the scrubber this host's secrets, so that it can remove them from a support bundle. Unreadable files are skipped.
+// Their secrets could only appear in the output of headgate's processes, which redact them already.
 func learnSecrets(s *scrubber, c config.Config) {
 	learnRing(s, c.Gossip.KeyFile)
-	_ = account.AsOwner(func() error { // what cannot be read is left out
+	_ = account.AsOwner(func() error {
 		learnRing(s, vipclient.PathsOf(c).Keyring)
 		learnFile(s, filepath.Join(c.StateDir, "default.key"))
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {
 				learnKeys(s, path)
 			}
-			return nil // likewise
+			return nil // Keep walking after an error.
 		})
 	}, c.RuntimeDir, c.StateDir)
 	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
@@ -49,7 +49,8 @@ func learnSecrets(s *scrubber, c config.Config) {
 	}
 }
 
-// leastArgument is how long an argument of vip.notify or vip.hook must be to be taken for a secret: shorter ones are words.
+// minSecretArgument is the length from which an argument of the commands vip.notify and vip.hook is treated as a secret. Shorter
+// arguments are usually ordinary words.
 const leastArgument = 8
 
 func learnRing(s *scrubber, path string) {
@@ -68,7 +69,7 @@ func learnFile(s *scrubber, path string) {
 	}
 }
 
-// learnKeys learns the private keys of a file that may hold certificates as well, which are not a secret.
+// learnPrivateKeys registers the private keys in a PEM file, but not its certificates, which are public.
 func learnKeys(s *scrubber, path string) {
 	text, err := file(path)
 	if err != nil {
@@ -118,7 +119,7 @@ func learnUser(s *scrubber, a *api.AuthInfo) {
 	}
 }
 
-// kubeconfigSummary says what stands in a kubeconfig without any of its secrets.
+// kubeconfigSummary describes a kubeconfig, with hashes in place of its secrets.
 func kubeconfigSummary(s *scrubber, path string) ([]byte, error) {
 	c, err := kubewatch.ReadKubeconfig(path)
 	if err != nil {
@@ -180,7 +181,7 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// configuration writes each key that differs from its default, and what may be shown of its value.
+// describeConfig lists each configuration key that differs from its default, with hashes in place of secret values.
 func configuration(s *scrubber, c config.Config, file string) ([]byte, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# in force after file, environment and flags; file %s. Only what differs from the defaults.\n", file)
