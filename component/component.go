@@ -23,6 +23,9 @@ import (
 // Component describes what one feature adds to the daemon. Only Name is required. A feature that is turned off has no tasks, layer or
 // hooks. It still sets Operations and MetricDocs, because the reference pages are generated from them.
 //
+// Several hooks refer to a sync run. In each run, the daemon takes a snapshot of the Kubernetes objects, builds the proxy's
+// configuration from it, and sends the result to the proxy.
+//
 // The function that returns a Component must not read files, open ports or call the functions of the Host. That work belongs in a Task.
 type Component struct {
 	// Name identifies the component in the status, the log and the metrics. Example: "acme".
@@ -34,7 +37,7 @@ type Component struct {
 
 	// Layer adds objects to every snapshot.
 	Layer layers.Layer
-	// Reconfigure is called after each reload of the configuration, also if no sync run can follow.
+	// Reconfigure is called after each reload of headgate's configuration file, even if no sync run can follow.
 	Reconfigure func(*config.Config)
 	// AfterBuild can return a modified copy of a build result, for example with more problems. It must not block.
 	AfterBuild func(*compose.Result) *compose.Result
@@ -46,7 +49,7 @@ type Component struct {
 
 	// Status fills in the component's fields of the status. It is called every second and must not block.
 	Status func(*admin.Status)
-	// Conditions returns what needs attention, with codes from internal/health. It is called every second and must not block.
+	// Conditions returns the component's current faults, with codes from internal/health. It is called every second and must not block.
 	Conditions func() health.List
 	// Metrics are included in every scrape.
 	Metrics admin.Collector

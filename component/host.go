@@ -26,7 +26,8 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// Host is what the daemon offers to its components. Tasks and hooks may use it from any goroutine.
+// Host holds the settings and services that the daemon offers to its components, which are features such as ACME. Their tasks and
+// hooks may use it from any goroutine.
 //
 // The generator of the reference pages builds all components with a Host in which only Log is set.
 type Host struct {
@@ -34,9 +35,9 @@ type Host struct {
 	Name string
 	// Version is the version of headgate.
 	Version string
-	// Private is true in the temporary gateway of a command such as `headgate explain`. It must not contact other machines.
+	// Private is true in the temporary gateway of a command such as `headgate explain`. Components must then not contact other machines.
 	Private bool
-	// FirstStart is true if the state log was empty at the daemon's start, as on a host that has just been installed.
+	// FirstStart is true if the daemon found no saved proxy state at its start, as on a newly installed host.
 	FirstStart bool
 
 	Log     *slog.Logger
@@ -52,21 +53,23 @@ type Host struct {
 	// CurrentIncludes returns the administrator's nginx directives that are in force. Do not modify the result.
 	CurrentIncludes func() []nginxconf.Include
 
-	// LoggedPointers returns the pointers in the state log, such as "cert/shop/tls". They say what the proxy serves before the first build.
+	// LoggedPointers returns the names of the objects in the saved proxy state (the state log), such as "cert/shop/tls". The proxy serves
+	// these objects until the daemon has built its first configuration.
 	LoggedPointers func() []string
 	// Loop returns the state of the reconcile loop, including the last build result.
 	Loop func() reconcile.Status
-	// NewestObjects returns the objects of the source with all layers applied. It waits neither for the loop nor for the loss guard.
-	// The result is complete after the first call of Component.AfterSync.
+	// NewestObjects returns the current Kubernetes objects, including the objects that components add. It does not wait for the reconcile
+	// loop, and includes mass deletions that the loop is still holding back as suspicious (the loss guard). The result is complete after
+	// the first call of Component.AfterSync.
 	NewestObjects func() *snapshot.Snapshot
-	// Manifests are those stored by `headgate apply`.
+	// Manifests holds the objects stored by `headgate apply`.
 	Manifests *manifeststore.Overlay
 	// Cluster is nil if the daemon reads no cluster.
 	Cluster *Cluster
 
 	// Proxy is the client of nginx's control socket.
 	Proxy *luapush.Client
-	// ProxyProcess returns what starts and reloads nginx.
+	// ProxyProcess returns the supervisor that starts and reloads nginx.
 	ProxyProcess func() *nginxproc.Proxy
 	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
 	Forwarded func(context.Context) (map[forward.Key]forward.Figures, error)
@@ -86,7 +89,7 @@ type Cluster struct {
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 	// APIServers returns the addresses of the API servers.
 	APIServers func() []netip.Addr
-	// Credentials returns what health checks of the API servers may send.
+	// Credentials returns the credentials for health checks of the API servers.
 	Credentials func() vipclient.ClusterCredentials
 }
 

@@ -20,7 +20,7 @@ type Set struct {
 	supervisors []*supervisor
 }
 
-// NewSet starts nothing. Call Start, and then run the Runner of every stage.
+// NewSet creates a Set without starting it. Call Start, and then run the Runner of every shutdown stage.
 func NewSet(log *slog.Logger, components ...Component) *Set {
 	s := &Set{components: components}
 	for _, c := range components {
@@ -77,7 +77,7 @@ func (s *Set) Status(status *admin.Status) {
 	}
 }
 
-// Layers returns the layers of all components, the lowest first.
+// Layers returns the layers with which components add Kubernetes objects to the daemon's input, in the order in which they are applied.
 func (s *Set) Layers() (all []layers.Layer) {
 	for _, c := range s.components {
 		if c.Layer != nil {
@@ -115,7 +115,7 @@ func (s *Set) AfterSync(run Sync) {
 	}
 }
 
-// CatchUp waits for all components, and returns what was still pending when ctx ended.
+// CatchUp waits until all components have processed earlier changes. If ctx ends first, it describes the work that is still pending.
 func (s *Set) CatchUp(ctx context.Context) (pending []string) {
 	for _, c := range s.components {
 		if c.CatchUp == nil {
@@ -153,8 +153,8 @@ func (s *Set) Operations() (all []api.Operation) {
 	return all
 }
 
-// Routes returns all handlers for the admin socket. They include the topics, because the VIP process delivers the requests of other
-// hosts to that socket.
+// Routes returns all handlers for the admin socket. They include the handlers for requests from other hosts (topics), because the
+// process that talks to other hosts forwards those requests to this socket.
 func (s *Set) Routes() map[string]http.Handler {
 	routes := map[string]http.Handler{}
 	for _, c := range s.components {

@@ -44,7 +44,8 @@ func (s *supervisor) fail(err error) {
 	}
 }
 
-// run continues after the first call of start. It returns when the task has finished or ctx has ended.
+// run calls the task's Run, and restarts the task after each failure. start must have been called once before. run returns when the
+// task has finished or ctx has ended.
 func (s *supervisor) run(ctx context.Context) {
 	for {
 		if s.failure.Load() == nil {

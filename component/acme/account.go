@@ -16,6 +16,8 @@ import (
 	"headgate/gateway/pki"
 )
 
+// accountPrefix, followed by the CA's directory URL, is the name of the record that holds the ACME account key. Like the records of
+// certificates, it is replicated to all gateway hosts of the group, so that they share one account.
 const accountPrefix = "account "
 
 var (
@@ -27,13 +29,14 @@ var (
 	errNoRoots = errors.New("the CA cannot be contacted until acme.caFile can be read; see headgate status")
 )
 
-// account finds the group's account, or makes it. Its key is shared before the CA hears of it.
+// account returns the group's ACME account, and registers it if needed. A new key is replicated before it is registered with the CA.
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	m.ca.accounts.Lock()
 	defer m.ca.accounts.Unlock()
 	r := m.store.Get(accountPrefix + m.cfg.Directory())
 	if r.Issued.Key == nil {
-		r, _ = m.edit(ctx, r.Name, func(r *replica.Record) error { // without a certificate, only telling a member can fail
+		// only the replication can fail here, and other hosts fetch missed records later
+		r, _ = m.edit(ctx, r.Name, func(r *replica.Record) error {
 			if r.Issued.Key == nil {
 				_, key := newKey()
 				r.Issued = m.nextAccount(r, key)
@@ -63,8 +66,9 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	return account, err
 }
 
-// nextAccount returns the stored form of an account key. The hosts keep the key with the highest number. A first key gets a number that
-// falls with time, so the oldest account wins if a host has made one before it has met the others. A replacement counts up from there.
+// nextAccount returns the stored form of an account key. If hosts have different keys, the key with the highest number wins. The
+// number of a first key decreases over time, so the oldest account wins if a new host creates a key before it has synced with the
+// others. A deliberate replacement gets the next higher number.
 func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
 	number := math.MaxInt64 - m.ca.now().Unix()
 	if current.Issued.Key != nil {
@@ -91,8 +95,8 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 	return account, nil
 }
 
-// recheckAccount has the account looked up again if it may be the cause of a failed order, and returns the error to report. CAs differ
-// in what they respond for an account that they have lost. Caddy 2.6, for example, responds with status 500.
+// recheckAccount drops the cached account if it may have caused a failed order, and returns the error to report. It does so for most
+// errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind()
 	if kind == "" || kind == acme.ProblemTypeRateLimited || failed.inValidation() || failed.inAccount() {
@@ -118,7 +122,7 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	if !m.ca.rootsLoaded.Load() {
 		return "", errNoRoots
 	}
-	if err := m.unlisted(); err != nil { // the stored account would turn up later, and win
+	if err := m.unlisted(); err != nil { // a stored account that is loaded later would override the new account
 		return "", fmt.Errorf("the stored account is not known yet: %w", err)
 	}
 	key, keyPEM := newKey()
@@ -126,7 +130,8 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", errors.New(failure{err: err}.String())
 	}
-	_, _ = m.edit(ctx, accountPrefix+m.cfg.Directory(), func(r *replica.Record) error { // a member that does not answer fetches it later
+	// an unreachable host fetches the record later
+	_, _ = m.edit(ctx, accountPrefix+m.cfg.Directory(), func(r *replica.Record) error {
 		r.Issued = m.nextAccount(r, keyPEM)
 		return nil
 	})

@@ -1,5 +1,8 @@
-// Package acme orders and renews the certificates that gateway/compose asks for, together with the other edge hosts
-// (docs/design/0040-acme.md). acmez speaks the protocol. A snapshot layer adds the certificates as Secrets.
+// Package acme orders and renews TLS certificates with ACME, using the library acmez. The daemon tells it which host names need a
+// certificate after each build of the proxy's configuration. The certificates enter later builds as synthetic Secrets.
+//
+// Each name has a record with its certificate and the state of its order. The records are replicated among the gateway hosts of a
+// group, so that one host orders a certificate and all hosts serve it. See docs/design/0040-acme.md.
 package acme
 
 import (
@@ -27,24 +30,24 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// Config is what a Manager works with. Everything without a note is required.
+// Config holds the settings and dependencies of a Manager. Fields are required unless their comment says otherwise.
 type Config struct {
 	config.ACME
 	// Host is this host's name in the group, and Dir the folder of its records.
 	Host, Dir string
-	// Group is nil if this host is alone, and Cluster if it reads none.
+	// Group is nil if this host runs alone. Cluster stores the records in Kubernetes Secrets, and is nil without a cluster.
 	Group   Group
 	Cluster *secrets.Cluster
-	// SetTokens replaces the answers of the proxy to HTTP-01, by host name and token with a slash between them.
+	// SetTokens replaces the proxy's responses to HTTP-01 challenges. The keys have the form "hostname/token".
 	SetTokens func(context.Context, map[string]string) error
-	// Socket is where the proxy hands over the connections of TLS-ALPN-01.
+	// Socket is the unix socket through which the proxy hands over TLS-ALPN-01 connections.
 	Socket   string
 	Resolver dns01.Resolver
-	// Served returns the names whose certificates the proxy has from the state log. It may be nil.
+	// Served returns the names whose certificates the proxy still serves from before the daemon's start. It may be nil.
 	Served func() []string
-	// Addresses are those by which clients reach the group, as far as this host knows.
+	// Addresses returns the known IP addresses at which clients reach the gateway.
 	Addresses func() []netip.Addr
-	// Listeners are only compared: a change of them retries the orders that have failed.
+	// Listeners is only used to detect a change of the ports, which causes failed orders to be retried.
 	Listeners config.Listeners
 	UserAgent string
 	// Now is the wall clock.
@@ -52,7 +55,7 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Manager is safe for concurrent use.
+// Manager orders, renews and replicates certificates. It is safe for concurrent use.
 type Manager struct {
 	cfg        Config
 	store      *replica.Store
@@ -60,24 +63,24 @@ type Manager struct {
 	group      *group
 	challenges *challenges
 	dns        *dns01.Client
-	overlay    overlay
-	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil once they were
-	wake       chan struct{}         // capacity 1: a signal, not a queue
+	overlay    overlay               // provides the certificates as Secrets
+	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil after a successful load
+	wake       chan struct{}         // wakes the scheduler
 
 	resolve       func(ctx context.Context, name string) ([]netip.Addr, error) // tests replace it
-	publicRoots   *x509.CertPool                                               // nil means those of the host; tests replace it
+	publicRoots   *x509.CertPool                                               // nil means the system's roots; tests replace it
 	settings      settingsWatch
 	txtRecords    recordLocks
 	addingRecords chan struct{} // a semaphore for maxOrders calls of the DNS provider
 
-	mu      sync.Mutex           // guards the rest
+	mu      sync.Mutex           // guards the fields below
 	wanted  []claim.Order        // sorted by name
-	built   bool                 // wanted comes from a build; before that, it has the served names without their objects
-	running map[string]openOrder // by the name that this host orders
-	// held says why this host postpones the order of a name, and faults what is wrong with the host's part in ACME.
+	built   bool                 // Want has been called; before that, wanted only lists the names from Config.Served
+	running map[string]openOrder // this host's orders in progress, by name
+	// postponed holds, by name, the reason why this host delays an order.
 	held    map[string]string
-	faults  []string
-	results map[string]uint64
+	faults  []string          // the current ACME problems of this host, for the status
+	results map[string]uint64 // counts the finished orders by outcome
 }
 
 // New returns a Manager that does nothing until its Tasks run.
@@ -151,7 +154,7 @@ func (m *Manager) wantServed() {
 
 func (m *Manager) signal() { wakeup.Send(m.wake) }
 
-// Want takes Result.Orders of each build. It does not block.
+// Want sets the names that need a certificate. The daemon calls it after each build. It does not block.
 func (m *Manager) Want(orders []claim.Order) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,12 +166,12 @@ func (m *Manager) Want(orders []claim.Order) {
 }
 
 const (
-	// idlePeriod is the time between two rounds while nothing happens, and leastPeriod the shortest one.
+	// idlePeriod is the time between two rounds of the scheduler while nothing happens. minPeriod is the minimum time.
 	idlePeriod  = 2 * time.Second
 	leastPeriod = 100 * time.Millisecond
 )
 
-// schedule orders and replicates certificates until ctx ends. An order that is under way then is left to the next host.
+// schedule orders and replicates certificates until ctx ends. An order that is still in progress then is left to another host.
 func (m *Manager) schedule(ctx context.Context) error {
 	var parts sync.WaitGroup
 	defer parts.Wait()
@@ -184,8 +187,8 @@ func (m *Manager) schedule(ctx context.Context) error {
 	}
 }
 
-// edit changes a record here and on all hosts that answer, and returns it with what they knew of it. The error names a member of the group
-// whose proxy has not taken the challenge.
+// editRecord changes a record, sends it to the cluster and to the other hosts, and returns it merged with their copies. If the change
+// itself fails, the record is nil. If only another host could not be updated, both the record and an error are returned.
 func (m *Manager) edit(ctx context.Context, name string, change func(*replica.Record) error) (*replica.Record, error) {
 	r, err := m.store.Edit(name, change)
 	if err != nil {

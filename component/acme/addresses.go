@@ -16,17 +16,21 @@ import (
 	"headgate/gateway/filter"
 )
 
+// The HTTP-01 and TLS-ALPN-01 challenges succeed only if a host name resolves to this gateway. This file watches the DNS addresses of
+// names that wait for a certificate, so that an order can be retried as soon as DNS is fixed, and so that errors can include a hint.
+
 const (
 	// lookupPeriod is how often the addresses of a name that waits for a certificate are looked up.
 	lookupPeriod = 15 * time.Second
-	maxLookups   = 32
+	maxLookups   = 32 // the number of concurrent lookups
 )
 
-// destination is where DNS sends the clients of a name. The zero value means that the lookup has failed.
+// destination describes the addresses to which a name resolves. The zero value means that the lookup has failed.
 type destination struct {
 	// addresses is a hash of the addresses, or "" if there are none.
 	addresses string
-	// pointsHere is set if there are addresses, and all belong to this gateway. Behind NAT they do not, unless publish.addresses has them.
+	// pointsHere is set if the name has addresses, and all belong to this gateway. Behind NAT, that requires the public addresses to be
+	// listed in the setting publish.addresses.
 	pointsHere bool
 	// hint tells the user what is wrong, if the name does not point here.
 	hint string
@@ -49,7 +53,7 @@ func (m *Manager) lookUp(ctx context.Context, name string, ours []netip.Addr) (d
 	return d, nil
 }
 
-// addressWatch knows the destinations of the names that wait for a certificate. The zero value is ready for use.
+// addressWatch caches the latest lookup of each name that waits for a certificate. The zero value is ready for use.
 type addressWatch struct {
 	busy atomic.Bool // set while a goroutine looks names up
 
@@ -57,14 +61,14 @@ type addressWatch struct {
 	seen map[string]sighting
 }
 
-// sighting is the result of a lookup that began at a time of the CA's clock.
+// lookupResult is the outcome of one lookup.
 type sighting struct {
 	destination
-	at     time.Time
+	at     time.Time // when the lookup began, by the CA's clock
 	failed bool
 }
 
-// of reports false if the name is not watched, or could not be looked up.
+// latest returns the last result for a name. It returns false if the name is not watched, or if its lookup has failed.
 func (w *addressWatch) of(name string) (sighting, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,7 +76,7 @@ func (w *addressWatch) of(name string) (sighting, bool) {
 	return seen, isWatched && !seen.failed
 }
 
-// keepOnly forgets all other names, and returns those that need a lookup.
+// keepOnly stops watching all names except the given names, and returns the names whose result is missing or outdated.
 func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -99,7 +103,8 @@ func (w *addressWatch) note(name string, seen sighting) bool {
 	return before.destination != seen.destination
 }
 
-// watchAddresses looks the names up in the background. DNS-01 does not depend on addresses, so its names are left out.
+// watchAddresses looks the names up in the background, and wakes the scheduler if a result changes. It skips names that use the DNS-01
+// challenge, which does not depend on their addresses.
 func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Record) {
 	if s.addresses.busy.Load() {
 		return

@@ -10,20 +10,22 @@ import (
 	"headgate/component/acme/replica"
 )
 
-// The CA's Retry-After counts within these bounds (RFC 9773 section 4.3.2).
+// With ACME Renewal Information (ARI, RFC 9773), the CA suggests when to renew a certificate. Its Retry-After header says when to poll
+// again. These are the default and the bounds for that interval (see section 4.3.2).
 const (
 	leastAdviceWait = time.Minute
 	usualAdviceWait = 6 * time.Hour
 	mostAdviceWait  = 24 * time.Hour
 )
 
-// advised says when to ask about the certificate with a number again.
+// renewalPoll holds the time of the next ARI request for one certificate.
 type advised struct {
-	number int64
+	number int64 // the certificate's Issued.Number, which changes with each renewal
 	next   time.Time
 }
 
-// seekAdvice asks the CA when to renew (ARI), for one certificate after the other.
+// fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. It skips certificates from
+// another CA, and names whose order is in progress.
 func (s *scheduler) seekAdvice(ctx context.Context, current []*replica.Record) {
 	if s.asking.Load() {
 		return
@@ -52,7 +54,8 @@ func (s *scheduler) seekAdvice(ctx context.Context, current []*replica.Record) {
 	})
 }
 
-// takeAdvice returns how long the advice holds.
+// updateRenewalTime fetches ARI for one certificate, and stores the suggested renewal time in its record. It returns the time until
+// the next poll.
 func (m *Manager) takeAdvice(ctx context.Context, of *replica.Record) time.Duration {
 	info, err := m.ca.GetRenewalInfo(ctx, of.Leaf())
 	if errors.Is(err, acme.ErrUnsupported) {
@@ -60,17 +63,19 @@ func (m *Manager) takeAdvice(ctx context.Context, of *replica.Record) time.Durat
 	} else if err != nil {
 		return time.Hour
 	}
-	// Whatever the CA says, a tenth of the certificate's life is left for attempts.
+	// Whatever the CA suggests, renew early enough to leave a tenth of the certificate's lifetime for retries.
 	leaf := of.Leaf()
 	latest := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
 	at := info.SelectedTime
 	if at.After(latest) {
 		at = latest
 	}
-	_, _ = m.edit(ctx, of.Name, func(r *replica.Record) error { // the other hosts fetch what they miss
+	_, _ = m.edit(ctx, of.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
 		s := &r.State
 		window := info.SuggestedWindow
 		fits := s.RenewAt.Equal(at) || !s.RenewAt.Before(window.Start) && !s.RenewAt.After(window.End)
+		// Change nothing if the certificate has been replaced meanwhile or is being replaced. Also keep a renewal time for this certificate
+		// that the administrator has forced, or that already lies in the CA's window.
 		if r.Issued.Number != of.Issued.Number || s.Ordering != "" || s.Of == r.Issued.Number && (s.Forced || fits) {
 			return errUnchanged
 		}
@@ -85,4 +90,5 @@ func (m *Manager) takeAdvice(ctx context.Context, of *replica.Record) time.Durat
 	return min(max(time.Until(*info.RetryAfter), leastAdviceWait), mostAdviceWait)
 }
 
+// errUnchanged aborts the edit of a record that needs no change.
 var errUnchanged = errors.New("the record stays as it is")

@@ -11,6 +11,7 @@ import (
 	"headgate/api/vipclient"
 )
 
+// managedInput identifies a certificate in the path of a REST request, by its host name.
 type managedInput struct {
 	Name string `path:"name" doc:"The host name, as the list has it."`
 }

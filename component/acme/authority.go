@@ -27,29 +27,31 @@ const (
 	requestTimeout = 45 * time.Second
 	// orderPollPeriod is how often the CA is asked about each open order, unless it sends Retry-After.
 	orderPollPeriod = 500 * time.Millisecond
-	// probePeriod is the time between two looks at a CA that answers. One that does not is tried after 1 s, and then ever more slowly.
+	// probePeriod is the time between two availability checks of a working CA. After a failure, the check is retried with a backoff from
+	// 1 s to maxProbeBackoff.
 	probePeriod      = time.Hour
 	longestProbeWait = 5 * time.Minute
 	// toleratedSkew is how far this host's clock may be from the CA's before that is reported.
 	toleratedSkew = 5 * time.Minute
 )
 
-// authority is the connection to the CA, and its clock. Certificates are judged by that clock, so a jump of this host's orders none.
+// authority is the client of the certificate authority (CA). It also tracks whether the CA is available, and follows the CA's clock.
+// Expiry is computed with that clock, so that a jump of this host's clock does not trigger renewals.
 type authority struct {
 	*acme.Client
-	wall   func() time.Time
-	doubts chan struct{} // capacity 1: asks for a probe
+	wall   func() time.Time // this host's clock
+	doubts chan struct{}    // asks monitor for an immediate probe
 
 	transport *http.Transport
 	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
 	rootsLoaded atomic.Bool
 
-	mu       sync.Mutex // guards the rest
-	err      error
-	date     time.Time // of the CA, when this host's monotonic clock showed seen
-	seen     time.Time
+	mu       sync.Mutex // guards err, date and dateReadAt
+	err      error      // why the CA cannot be used; nil if it can
+	date     time.Time  // the CA's time at the last successful probe
+	seen     time.Time  // this host's monotonic time at that probe
 	account  acme.Account
-	accounts sync.Mutex // lets one order at a time look for the account
+	accounts sync.Mutex // guards account, so that only one order at a time looks it up or registers it
 }
 
 func newAuthority(cfg Config) *authority {
@@ -82,7 +84,7 @@ func (a *authority) loadRoots(caFile string) error {
 	return nil
 }
 
-// ReadRoots reads acme.caFile.
+// ReadRoots reads the PEM file of root certificates that the setting acme.caFile names.
 func ReadRoots(path string) (*x509.CertPool, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	if err == nil {
@@ -95,7 +97,7 @@ func ReadRoots(path string) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// now is the CA's time once it has answered.
+// now returns the CA's time, or this host's time until the first successful probe.
 func (a *authority) now() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -105,14 +107,14 @@ func (a *authority) now() time.Time {
 	return a.date.Add(time.Since(a.seen))
 }
 
-// condition is nil while the CA answers.
+// availabilityError returns why the CA cannot be used, or nil.
 func (a *authority) condition() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.err
 }
 
-// doubt holds all orders back until the CA has answered a probe.
+// suspendUntilProbed requests a probe, and holds all orders back until a probe has succeeded.
 func (a *authority) doubt() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -120,6 +122,7 @@ func (a *authority) doubt() {
 	wakeup.Send(a.doubts)
 }
 
+// monitor probes the CA periodically until ctx ends, and calls changed after each probe.
 func (a *authority) followClock(ctx context.Context, changed func()) {
 	defer a.HTTPClient.CloseIdleConnections()
 	backoff := retry.Backoff{Initial: time.Second, Max: longestProbeWait}
@@ -146,7 +149,8 @@ func (a *authority) followClock(ctx context.Context, changed func()) {
 	}
 }
 
-// probe reads the CA's clock from its directory.
+// probe requests the CA's directory, and returns the time from the Date header. It returns this host's time instead if the header is
+// missing, or if both agree within 2 s, because the header has only whole seconds.
 func (a *authority) probe(ctx context.Context) (time.Time, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.Directory, nil)
 	if err != nil {
@@ -159,18 +163,18 @@ func (a *authority) probe(ctx context.Context) (time.Time, error) {
 	} else if err != nil {
 		return time.Time{}, fmt.Errorf("the CA %s does not answer: %w", a.Directory, innermost(err))
 	}
-	_ = response.Body.Close() // only the head is needed
+	_ = response.Body.Close() // only the headers are needed
 	if response.StatusCode != http.StatusOK {
 		return time.Time{}, fmt.Errorf("the CA %s answers with status %d", a.Directory, response.StatusCode)
 	}
 	date, err := http.ParseTime(response.Header.Get("Date"))
 	if own := a.wall().UTC().Round(0); err != nil || own.Sub(date).Abs() < 2*time.Second {
-		return own, nil //nolint:nilerr // it is more exact, or all that there is
+		return own, nil //nolint:nilerr // a missing Date header is not a failure
 	}
 	return date, nil
 }
 
-// innermost leaves out what changes with each attempt, such as the local port.
+// innermost unwraps an error completely. That drops details which change with each attempt, such as the local port.
 func innermost(err error) error {
 	for errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err)
@@ -178,7 +182,8 @@ func innermost(err error) error {
 	return err
 }
 
-// refusals hold what the errors of acmez lack: the last Retry-After, and whether the last answer had a status of 500 or more.
+// retryHints holds details of the CA's responses that the errors of the acmez library lack: the last Retry-After, and whether the last
+// response had a 5xx status. A caller attaches it to the context of its requests with withRetryHints.
 type refusals struct {
 	retryAfter  atomic.Int64
 	serverError atomic.Bool
@@ -193,7 +198,8 @@ func withRefusals(ctx context.Context) (context.Context, *refusals) {
 	return context.WithValue(ctx, refusalsKey{}, asked), asked
 }
 
-// noteRefusals fills the refusals of a request's context, and shows the response to the context's stallWatch.
+// observingTransport fills in the retryHints of a request's context. It also passes the response to the context's stallWatch, which
+// detects orders that make no progress.
 type noteRefusals struct{ *http.Transport }
 
 func (n noteRefusals) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -209,6 +215,7 @@ func (n noteRefusals) RoundTrip(request *http.Request) (*http.Response, error) {
 		return response, nil
 	}
 	const longest = 7 * 24 * 60 * 60
+	// Retry-After is either a number of seconds or a date. A date is measured against the CA's own clock.
 	header := response.Header.Get("Retry-After")
 	seconds, _ := strconv.ParseFloat(header, 64)
 	if until, err := http.ParseTime(header); err == nil {

@@ -26,18 +26,19 @@ import (
 	"headgate/internal/statefile"
 )
 
-// challenges has this host answer the challenges that stand in the records, whichever host has ordered.
+// challenges makes this host respond to the CA's HTTP-01 and TLS-ALPN-01 challenges. The CA may contact any gateway host, not only the
+// host that placed the order. So a challenge is stored in the record of its name, which is replicated to all hosts.
 type challenges struct {
 	store     *replica.Store
 	setTokens func(context.Context, map[string]string) error
 	now       func() time.Time
 
-	mu   sync.Mutex // guards the rest, and orders the calls of setTokens
+	mu   sync.Mutex // guards the fields below, and serializes the calls of setTokens
 	set  map[string]string
 	when time.Time
 }
 
-// of returns the challenge of a name, unless its order has timed out.
+// active returns the challenge in a record, or the zero value if its order has timed out.
 func (c *challenges) of(r *replica.Record) replica.Challenge {
 	if c.now().Sub(r.State.Started) > 2*orderTimeout {
 		return replica.Challenge{}
@@ -45,7 +46,7 @@ func (c *challenges) of(r *replica.Record) replica.Challenge {
 	return r.State.Challenge
 }
 
-// present gives the proxy the tokens of HTTP-01. It repeats them now and then, because a proxy that was restarted has none.
+// syncTokens sends the HTTP-01 tokens to the proxy. It resends unchanged tokens after a second, because a restarted proxy has none.
 func (c *challenges) present(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,11 +67,11 @@ func (c *challenges) present(ctx context.Context) error {
 	return nil
 }
 
-// sharedSolver implements acmez.Solver for the challenges that any host may be asked.
+// sharedSolver implements acmez.Solver for HTTP-01 and TLS-ALPN-01, by replicating the challenge to all hosts.
 type sharedSolver struct {
 	*Manager
 	name string
-	// unreached names a host that lacks the challenge. That matters only if the CA asks that host.
+	// replicationErr names a host that did not get the challenge. The order continues, because the CA may not contact that host.
 	unreached error
 }
 
@@ -88,16 +89,17 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	if s.unreached = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
-		retry.Sleep(ctx, time.Second) // hosts that form no group learn of it by their watches
+		retry.Sleep(ctx, time.Second) // without a direct channel, other hosts need a moment to see the record in its Kubernetes Secret
 	}
 	if err = s.challenges.present(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
-		s.unreached = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err) // the CA may ask another one
+		// Continue anyway, because the CA may contact another host.
+		s.unreached = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err)
 		return nil
 	}
 	return err
 }
 
-// CleanUp leaves that to the end of the order.
+// CleanUp does nothing, because the challenge is removed from the record when the order ends.
 func (*sharedSolver) CleanUp(context.Context, acme.Challenge) error { return nil }
 
 const (
@@ -106,7 +108,7 @@ const (
 	maxHelloBytes    = 64 << 10
 )
 
-// listenForHandshakes opens the socket to all local users: the proxy is another one, and a challenge is no secret.
+// listenForHandshakes opens a socket that all local users may connect to. The proxy runs as another user, and challenges are public.
 func listenForHandshakes(path string) (*net.UnixListener, error) {
 	err := statefile.Remove(path)
 	if err != nil {
@@ -137,8 +139,8 @@ func (c *challenges) handshakeTask(path string) component.Task {
 	}
 }
 
-// serveHandshakes takes connections as the stream process does (sync/stream/relay/passthrough.go), because nginx cannot agree on
-// the protocol of RFC 8737.
+// serveHandshakes completes TLS-ALPN-01 handshakes for the proxy, because nginx cannot negotiate the protocol of RFC 8737. The proxy
+// passes each connection as a file descriptor, as it does for TLS passthrough (see sync/stream/relay/passthrough.go).
 func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixListener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var serving errgroup.Group
@@ -157,14 +159,16 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 			return nil
 		})
 	}
-	_ = serving.Wait() // none fails
+	_ = serving.Wait() // the goroutines always return nil
 }
 
-// receive returns nil unless the link brings a connection and its ClientHello.
+// receiveConnection reads one message from the proxy. It carries the client's file descriptor, a header line, and the ClientHello that
+// the proxy has already read. client is nil if the message has no usable descriptor.
 func receive(link *net.UnixConn) (client net.Conn, hello []byte) {
 	defer link.Close()
 	_ = link.SetDeadline(time.Now().Add(time.Second))
-	message, control := make([]byte, maxHelloBytes), make([]byte, unix.CmsgLen(4)) // the kernel closes any further descriptors
+	// There is room for one descriptor of 4 bytes. The kernel closes any further descriptors.
+	message, control := make([]byte, maxHelloBytes), make([]byte, unix.CmsgLen(4))
 	n, controlBytes, _, _, err := link.ReadMsgUnix(message, control)
 	rights, _ := unix.ParseSocketControlMessage(control[:max(controlBytes, 0)])
 	if err != nil || len(rights) == 0 {
@@ -180,6 +184,7 @@ func receive(link *net.UnixConn) (client net.Conn, hello []byte) {
 	return client, hello
 }
 
+// replayConn is a connection that first returns the bytes which the proxy has already read from it.
 type replayed struct {
 	net.Conn
 	reader io.Reader
@@ -201,6 +206,6 @@ func (c *challenges) shakeHands(ctx context.Context, client net.Conn, hello []by
 			return acmez.TLSALPN01ChallengeCert(acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: name}, KeyAuthorization: challenge.KeyAuthorization})
 		},
 	})
-	_ = server.HandshakeContext(ctx) // the CA says what went wrong
+	_ = server.HandshakeContext(ctx) // the CA reports a failure in the result of the order
 	_ = server.Close()
 }

@@ -17,10 +17,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// topic carries certificates and challenges between hosts.
+// topic names the channel through which gateway hosts exchange certificates and challenges.
 const topic gossip.Topic = "acme"
 
-// Component connects ACME to the daemon. Setting acme.email turns it on. The Manager is nil while ACME is off.
+// Component connects ACME to the daemon. The setting acme.email turns ACME on, except in the temporary (private) gateway of a command.
+// The returned Manager is nil while ACME is off. The component's layer adds the issued certificates to the daemon's input as Secrets.
 func Component(h *component.Host) (component.Component, *Manager) {
 	if !h.Config.ACME.Enabled() || h.Private {
 		return disabledComponent(h), nil
@@ -87,7 +88,8 @@ func configOf(h *component.Host) Config {
 	return cfg
 }
 
-// issuedNames picks the names of ACME's certificates from the pointers of pushed objects.
+// issuedNames returns the host names of the ACME certificates in a list of the proxy's objects. A certificate appears in that list as
+// "cert/<namespace>/<name>".
 func issuedNames(pointers []string) (names []string) {
 	for _, pointer := range pointers {
 		if name, found := strings.CutPrefix(pointer, "cert/"+claim.IssuedNamespace+"/"); found {
@@ -99,7 +101,7 @@ func issuedNames(pointers []string) (names []string) {
 
 // publicAddresses returns the addresses that a hostname's DNS record may point to in order to reach this gateway.
 func publicAddresses(h *component.Host) []netip.Addr {
-	own, _ := assemble.OwnAddresses() // the addresses only select hints and early retries
+	own, _ := assemble.OwnAddresses() // an incomplete list only affects error hints and early retries
 	options := h.CurrentOptions()
 	all := slices.Concat(own, options.VIPs, options.PublicAddresses)
 	if r := h.Loop().Result; r != nil && r.Model.Gateways != nil {
@@ -113,7 +115,7 @@ func (m *Manager) addProblems(r *compose.Result) *compose.Result {
 	return assemble.WithProblems(withoutProblemsOfStore(r), m.Problems())
 }
 
-// withoutProblemsOfStore removes the problems of the layer's own Secrets, because users cannot see or edit those.
+// withoutProblemsOfStore removes the problems that concern ACME's synthetic Secrets, because users can neither see nor edit them.
 func withoutProblemsOfStore(r *compose.Result) *compose.Result {
 	ofIssuedSecret := func(p problem.Problem) bool { return p.Object.Namespace == claim.IssuedNamespace }
 	if slices.ContainsFunc(r.Problems, ofIssuedSecret) {

@@ -19,29 +19,29 @@ import (
 	"headgate/internal/retry"
 )
 
-// failure is why an order brought no certificate.
+// failure describes a failed certificate order. Its methods classify the error, choose the retry delay, and explain it to the user.
 type failure struct {
 	err       error
 	challenge config.Challenge
-	// asked and serverError are from refusals.
+	// retryAfter is the CA's last Retry-After header. serverError is set if its last response had a 5xx status.
 	asked       time.Duration
 	serverError bool
-	// elsewhere and unreached are what this host has noticed: see lookUp, dns01.Solver.Doubt and sharedSolver.
+	// dnsHint is a DNS problem that this host has noticed, for example that the name resolves to another server.
 	elsewhere string
-	unreached error
+	unreached error // names a gateway host that did not get the challenge
 
-	circumstances replica.Circumstances
+	circumstances replica.Circumstances // the settings and DNS addresses at the time; a change of them allows an early retry
 }
 
-// unavailable is the kind of a CA that does not answer, or fails itself.
+// kindUnavailable means that the CA did not respond, or had an internal error.
 const unavailable = "unavailable"
 
-// kind is the type of the CA's problem, or "" for a failure of this host.
+// kind returns the ACME problem type of the CA's error, or kindUnavailable, or "" for a local error.
 func (f failure) kind() string {
 	refusal, refused := errors.AsType[acme.Problem](f.err)
 	_, broken := errors.AsType[*url.Error](f.err)
 	switch {
-	case refused && refusal.Type == acme.ProblemTypeRateLimited:
+	case refused && refusal.Type == acme.ProblemTypeRateLimited: // a rate limit keeps its type even with a 5xx status
 	case f.serverError, refused && refusal.Status >= http.StatusInternalServerError, broken && !errors.Is(f.err, dns01.ErrProvider):
 		return unavailable
 	case refused && len(refusal.Subproblems) == 1:
@@ -62,7 +62,8 @@ func (f failure) inAccount() bool {
 	return errors.Is(f.err, errAccountClosed) || errors.Is(f.err, errRegistration)
 }
 
-// pause is the time until the next attempt. A name that fails its check gets four in the first hour: Let's Encrypt allows five.
+// retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. With the default backoff, a name
+// gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt allows.
 func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
 	first := time.Minute
 	longest := 6 * time.Hour
@@ -79,7 +80,7 @@ func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time
 		first = time.Hour
 		longest = 24 * time.Hour
 	}
-	if leaf != nil && leaf.NotAfter.After(now) { // try several times before it ends
+	if leaf != nil && leaf.NotAfter.After(now) { // leave time for several attempts before the certificate expires
 		longest = min(longest, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
 	}
 	return max(f.asked, retry.Backoff{Initial: first, Max: longest, Factor: 4}.Delay(failures-1))
@@ -91,9 +92,9 @@ var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
 // unpause the account, and can read the paused names of all namespaces in it.
 var privateLink = regexp.MustCompile(`https://[!-~]+\?[!-~]+`)
 
-// link returns the link of a rate limit's error that only the administrator may see, or "".
+// link returns the private link in a rate limit error, or "". Only the administrator may see it.
 func (f failure) link() string {
-	const maxBytes = 4096 // the record must fit into one message between hosts
+	const maxBytes = 4096 // the link is replicated to other hosts, and must fit into one message
 	refusal, _ := errors.AsType[acme.Problem](f.err)
 	if link := privateLink.FindString(refusal.Detail); f.kind() == acme.ProblemTypeRateLimited && len(link) <= maxBytes {
 		return link
@@ -109,7 +110,7 @@ func withLink(s replica.State) string {
 	return s.Failure + "; LINK is " + s.FailureLink
 }
 
-// String has the CA's own words, and what to do.
+// String quotes the CA's error and suggests a fix. Tenants read it, so a private link is replaced by the word LINK.
 func (f failure) String() string {
 	refusal, refused := errors.AsType[acme.Problem](f.err)
 	if !refused {
@@ -119,6 +120,7 @@ func (f failure) String() string {
 		if errors.Is(f.err, errAccountClosed) {
 			return oneLine(f.err.Error()) + "; " + f.advice()
 		}
+		// Remove the context that the acmez library adds around the error.
 		message, _, _ := strings.Cut(f.err.Error(), " (order=")
 		return oneLine(strings.TrimPrefix(strings.TrimPrefix(message, "solving challenges: "), "presenting for challenge: "))
 	}
@@ -126,7 +128,7 @@ func (f failure) String() string {
 	if len(refusal.Subproblems) == 1 {
 		said = refusal.Subproblems[0].Detail
 	}
-	said = challengeURL.ReplaceAllString(said, "${1}TOKEN") // each attempt has another one
+	said = challengeURL.ReplaceAllString(said, "${1}TOKEN") // the token differs with each attempt, and the message should not
 	if f.kind() == acme.ProblemTypeRateLimited {
 		said = privateLink.ReplaceAllString(said, "LINK")
 	}
@@ -173,7 +175,7 @@ func (f failure) advice() string {
 	return ""
 }
 
-// oneLine bounds a text of others, and takes control characters out.
+// oneLine makes an untrusted text safe to display: it replaces control characters, and limits the length.
 func oneLine(text string) string {
 	const most = 400
 	runes := []rune(strings.Join(strings.FieldsFunc(text, unicode.IsControl), " "))

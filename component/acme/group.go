@@ -17,29 +17,34 @@ import (
 	"headgate/internal/socket"
 )
 
-// Group reaches the Managers of the other edge hosts.
+// This file coordinates ACME among the gateway hosts of a group (the members). Each host name has a record with its certificate and the
+// state of its order. A host pushes the records that it changes, and regularly compares digests with each member to fetch missed changes.
+// To avoid duplicate orders, only the leader orders. The leader is the first host, by name, among those that want the same certificates.
+
+// Group is the channel to the Managers of the other hosts.
 type Group = hostgroup.Channel
 
-// request asks for the digests alone if it is empty.
+// request is a message to another host. At most one field is set, and an empty request asks for the host's digests.
 type request struct {
-	// ListAfter asks for the records whose names follow it.
+	// ListAfter asks for the next page of the list of records, starting after this name.
 	ListAfter *string `json:"listAfter,omitempty"`
-	Get       string  `json:"get,omitempty"`
-	// Put is merged, and answered with the result.
+	Get       string  `json:"get,omitempty"` // asks for the record with this name
+	// Put is a record for the other host to merge into its own copy. The response has the merged record.
 	Put json.RawMessage `json:"put,omitempty"`
 }
 
 type answer struct {
-	// Records is the digest of all records. Wants is that of the wanted names and the CA, and "" while the host could order nothing.
+	// Records is the digest of all records. Wants is the digest of the CA's URL and of the names that need a certificate. It is "" while
+	// the host cannot order.
 	Records string `json:"records,omitempty"`
 	Wants   string `json:"wants,omitempty"`
-	// List has pairs of name and digest. It is empty behind the last one.
+	// List has pairs of record name and digest. It is empty after the last page.
 	List   [][2]string     `json:"list,omitempty"`
 	Record json.RawMessage `json:"record,omitempty"`
 	Error  string          `json:"error,omitempty"`
 }
 
-// ServeHTTP answers the Manager of another host.
+// ServeHTTP handles a request from the Manager of another host.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var q request
 	if err := json.NewDecoder(io.LimitReader(r.Body, gossip.MaxQueryBytes)).Decode(&q); err != nil {
@@ -90,7 +95,7 @@ func digestOf(store *replica.Store) string {
 	return filter.Hash(all)
 }
 
-// wants is answer.Wants.
+// wantsDigest computes groupResponse.Wants.
 func (m *Manager) wants() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,7 +104,8 @@ func (m *Manager) wants() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.built {
-		all = append(all, " only renewals of"...) // a member that has read the source must not wait for this host
+		// This host has not read the Kubernetes objects yet. Make the digest differ, so that up-to-date members do not wait for it.
+		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
 		all = append(append(all, ' '), order.Name...)
@@ -107,10 +113,11 @@ func (m *Manager) wants() string {
 	return filter.Hash(all)
 }
 
-// sourceGracePeriod is how long a host waits for its first build before it renews the certificates that it serves.
+// sourceGracePeriod is how long a starting host waits to read the Kubernetes objects. After that, it renews the certificates that it
+// already serves.
 const sourceGracePeriod = 30 * time.Second
 
-// cannotOrder says why this host orders nothing at the moment. m.mu is held.
+// cannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
 func (m *Manager) cannotOrder() error {
 	switch {
 	case m.built:
@@ -121,8 +128,8 @@ func (m *Manager) cannotOrder() error {
 	return errStarting
 }
 
-// unlisted says why the stored certificates, in the cluster or on disk, are not known. Until they are, this host orders no new names,
-// because duplicate orders use up the CA's rate limits.
+// checkRecordsLoaded returns an error until the stored certificates have been read from the cluster and from disk. Before that, this
+// host orders no new names, because duplicate orders use up the CA's rate limits.
 func (m *Manager) unlisted() error {
 	if m.cfg.Cluster != nil {
 		if listed, err := m.cfg.Cluster.Condition(); !listed {
@@ -135,33 +142,34 @@ func (m *Manager) unlisted() error {
 	return nil
 }
 
-// errStarting is no fault, and is not shown.
+// errStarting is a normal, temporary state, so the status does not show it as a fault.
 var errStarting = errors.New("it is starting")
 
 // memberGracePeriod is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
 const memberGracePeriod = time.Minute
 
-// silence is how long a member may be without an answer, as when it is busy or a VIP process restarts, before its work is taken over.
+// memberTimeout is how long a member may fail to respond before its work is taken over. It covers short overloads and restarts.
 const silence = 10 * time.Second
 
 // group is this host's view of the others.
 type group struct {
-	Group // nil: there are none
+	Group // nil if this host runs alone
 	host  string
 	store *replica.Store
 
-	// The rest belongs to the scheduler.
+	// Only the scheduler updates the fields below.
 	began time.Time
 	known map[string]*member
 }
 
 type member struct {
-	// heard is set while its daemon answers, and agrees if it wanted what this host wants in the last round.
+	// reachable is set if the member has responded within memberTimeout. agrees is set if it had the same Wants digest as this host in
+	// the last poll.
 	heard, agrees bool
 	answered      time.Time
-	// agreed is when it last wanted what this host wants, or was first seen.
+	// lastAgreed is when agrees was last true, or when the member was first seen.
 	agreed time.Time
-	// pulled are the digests of its records and ours when they were compared last.
+	// pulledDigests holds the Records digests of both hosts at the last pull. Another pull is pointless until one of them changes.
 	pulled string
 }
 
@@ -169,8 +177,9 @@ func newGroup(cfg Config, store *replica.Store) *group {
 	return &group{Group: cfg.Group, host: cfg.Host, store: store, began: time.Now(), known: map[string]*member{}}
 }
 
+// call sends a request to one host. If the response contains a record, it is merged into the local store.
 func (g *group) ask(ctx context.Context, host string, q request) (a answer, err error) {
-	text, _ := json.Marshal(q) // it has no type that could fail
+	text, _ := json.Marshal(q) // cannot fail for this type
 	if text, err = g.Ask(ctx, host, text); err != nil {
 		return a, err
 	}
@@ -182,7 +191,7 @@ func (g *group) ask(ctx context.Context, host string, q request) (a answer, err 
 		if err != nil {
 			return a, err
 		}
-		if theirs.State.Version > 0 { // else it has none
+		if theirs.State.Version > 0 { // version 0 means that the other host does not have the record
 			g.store.Merge(theirs)
 		}
 	}
@@ -208,7 +217,7 @@ func (g *group) push(ctx context.Context, r *replica.Record) error {
 	return err
 }
 
-// poll asks each member what it wants, and fetches the records that differ.
+// poll runs pollMember for all members. wants is this host's Wants digest.
 func (g *group) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
@@ -249,6 +258,7 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 	return nil
 }
 
+// pull pages through a host's list of records, and fetches each record whose digest differs from the local copy.
 func (g *group) pull(ctx context.Context, host string) error {
 	for after := ""; ; {
 		page, err := g.ask(ctx, host, request{ListAfter: &after})
@@ -265,10 +275,10 @@ func (g *group) pull(ctx context.Context, host string) error {
 	}
 }
 
-// joinTime is how long a host that starts waits for its first member, which may have the certificates that it lacks.
+// joinTimeout is how long a starting host waits to reach a member, which may already have the certificates that this host lacks.
 const joinTime = 10 * time.Second
 
-// met reports whether this host has the records of a member, or has waited long enough for one.
+// hasJoined reports whether this host has synced with a member, or has waited long enough.
 func (g *group) met() bool {
 	for _, m := range g.known {
 		if m.heard {
@@ -278,7 +288,8 @@ func (g *group) met() bool {
 	return g.Group == nil || time.Since(g.began) > joinTime
 }
 
-// leads reports whether this host orders: no member with a lower name does.
+// isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
+// wanted other certificates for longer than memberGracePeriod.
 func (g *group) leads() bool {
 	for host, m := range g.known {
 		if host < g.host && m.heard && time.Since(m.agreed) < memberGracePeriod {
@@ -291,14 +302,15 @@ func (g *group) leads() bool {
 // gone reports whether a host was a member, and has left or is cut off.
 func (g *group) gone(host string) bool { m := g.known[host]; return m != nil && !m.heard }
 
-// hears reports whether a host is this one, or answers.
+// isReachable reports whether host is this host or a member that responds.
 func (g *group) hears(host string) bool {
 	m := g.known[host]
 	return host == g.host || m != nil && m.heard
 }
 
-// outdates reports whether this host's acme.ca is more recent than the other one that a host used some time ago: this host has started
-// since, or that host has its CA by now. So two hosts with different CAs do not replace each other's certificates in turns.
+// hasNewerCASetting is called when host has used a different CA than this host would, the duration ago before now. It reports whether
+// this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if host now uses the same CA.
+// The check keeps two hosts with different CAs from replacing each other's certificates forever.
 func (g *group) outdates(host string, ago time.Duration) bool {
 	m := g.known[host]
 	return host == g.host || m != nil && m.agrees || ago > time.Since(g.began)

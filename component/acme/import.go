@@ -20,13 +20,15 @@ import (
 )
 
 const (
-	// maxImportedNames bounds the records that one certificate makes. Let's Encrypt issues for at most 100 names.
+	// maxImportedNames limits the names of an imported certificate, because each name gets its own stored record. Let's Encrypt allows at
+	// most 100 names.
 	maxImportedNames = 250
-	// maxImportedBytes bounds the chain and the key in PEM. Their record has them in base64, and must fit into a message between hosts.
+	// maxImportedBytes limits the size of the PEM chain and key together. A record holds them in base64, which is a third larger, and
+	// must fit into one message when it is replicated to the other gateway hosts.
 	maxImportedBytes = gossip.MaxQueryBytes * 5 / 8
 )
 
-// ImportRequest is a certificate that another program has obtained.
+// ImportRequest holds a certificate that another program, such as certbot, has obtained. headgate serves it, and renews it with ACME.
 type ImportRequest struct {
 	// Chain is the certificate followed by its intermediates, in PEM.
 	Chain string `json:"chain"`
@@ -37,7 +39,7 @@ type ImportRequest struct {
 // Confidential implements api.Confidential, because the request holds a private key.
 func (ImportRequest) Confidential() {}
 
-// ImportResult says what has become of a certificate.
+// ImportResult reports the outcome of an import for each of the certificate's names.
 type ImportResult struct {
 	NotAfter time.Time      `json:"notAfter"`
 	Names    []ImportedName `json:"names"`
@@ -50,11 +52,11 @@ type ImportedName struct {
 	Name string `json:"name"`
 	// Imported is false if the name keeps the certificate that it had.
 	Imported bool `json:"imported"`
-	// Note says why it does, or when the imported certificate is replaced.
+	// Note says why the name was skipped, or when the imported certificate will be renewed.
 	Note string `json:"note"`
 }
 
-// Outcome is for the audit trail.
+// Outcome summarizes the result for the audit log.
 func (r ImportResult) Outcome() string {
 	var names []string
 	for _, n := range r.Names {
@@ -88,8 +90,8 @@ func (m *Manager) handleImport(ctx context.Context, in importInput) (ImportResul
 	return result, nil
 }
 
-// Import stores a certificate under each of its host names, as if it had been ordered, and sends it to the other hosts. From then on
-// each name is renewed by itself. A name keeps a trusted certificate that lasts at least as long.
+// Import stores a certificate under each of its host names, as if it had been ordered, and sends it to the other hosts. From then on,
+// each name is renewed separately. A name is skipped if it already has a trusted certificate that is valid at least as long.
 func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResult, error) {
 	now := m.ca.now()
 	pair, err := pki.ParseLabelledPair([]byte(request.Chain), []byte(request.Key), pki.Labels{Chain: "the chain", Key: "the key"})
@@ -113,7 +115,7 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 			continue
 		}
 		result.Names = append(result.Names, ImportedName{Name: name, Imported: true, Note: m.renewalNote(r)})
-		if unreached == nil { // one timeout is enough: a host that is back fetches all that it has missed
+		if unreached == nil { // stop pushing after a failure, to avoid one timeout per name; hosts fetch missed records later
 			unreached = m.group.push(ctx, r)
 		}
 	}
@@ -177,14 +179,14 @@ func isStorableName(name string) bool {
 	return err == nil && host != model.AnyHost && string(host) == name
 }
 
-// importName stores a certificate for one name. Its error says why the name keeps what it has.
+// importName stores a certificate for one name. If the name's current certificate is better, it returns an error with the reason.
 func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Certificate, now time.Time) (*replica.Record, error) {
 	if !isStorableName(name) {
 		return nil, errors.New("it is not a host name in lower case")
 	}
 	return m.store.Edit(name, func(r *replica.Record) error {
 		switch {
-		case !hasTrustedCertificate(r, now):
+		case !hasTrustedCertificate(r, now): // any import is an improvement
 		case r.Leaf().Equal(leaf):
 			return errors.New("it has this certificate already")
 		case !leaf.NotAfter.After(r.Leaf().NotAfter):
@@ -194,9 +196,10 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 		case m.isPubliclyTrusted(r.Issued.Chain, now) && !m.isPubliclyTrusted(issued.Chain, now):
 			return errors.New("it has a valid certificate from a public CA, and this one is from a private CA")
 		}
+		// The certificate with the highest number wins when hosts merge their records.
 		issued.Number = max(r.Issued.Number+1, now.Unix())
 		r.Issued = issued
-		// The failures of earlier orders no longer matter, and neither does that of an order which is under way.
+		// Clear the failures of earlier orders, and any order in progress, because the name now has a certificate.
 		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, Renewal: r.State.Renewal}
 		return nil
 	})
