@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// FuzzParseVersion: a version that is read is plain, since it decides how nginx.conf is written.
+// FuzzParseVersion checks that a version parsed from `nginx -V` always has the form X.Y.Z, because the version decides which
+// directives nginx.conf may use. After an error, the result must be the zero value.
 func FuzzParseVersion(f *testing.F) {
 	f.Add(debianVersion)
 	f.Add(openRestyVersion)
@@ -19,7 +20,7 @@ func FuzzParseVersion(f *testing.F) {
 			t.Errorf("version %q", b.version)
 		}
 		if err != nil && b != (build{}) {
-			t.Errorf("an error, and yet %+v", b)
+			t.Errorf("got an error together with the result %+v", b)
 		}
 	})
 }

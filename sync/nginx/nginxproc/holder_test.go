@@ -15,6 +15,7 @@ import (
 	hostprocess "headgate/internal/process"
 )
 
+// TestHolderOf checks that the test process is identified as the holder of a port while it listens there.
 func TestHolderOf(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address)
@@ -38,11 +39,12 @@ func TestHolderOf(t *testing.T) {
 			t.Fatal(err)
 		}
 		if h, ok := HolderOf(at); ok {
-			t.Errorf("%s is free, and %+v has it", at, h)
+			t.Errorf("%s is free, but its holder is reported as %+v", at, h)
 		}
 	}
 }
 
+// TestSocketConflicts checks whether an existing socket prevents nginx from binding the requested address.
 func TestExcludes(t *testing.T) {
 	for _, c := range []struct {
 		have  string
@@ -62,11 +64,12 @@ func TestExcludes(t *testing.T) {
 	} {
 		l := listener{address: netip.MustParseAddrPort(c.have), only6: c.only6}
 		if got := l.excludes(endpoint{AddrPort: netip.MustParseAddrPort(c.want)}); got != c.same {
-			t.Errorf("%s (only IPv6: %t) keeps others off %s: %t", c.have, c.only6, c.want, got)
+			t.Errorf("%s (only IPv6: %t) conflicts with %s: %t", c.have, c.only6, c.want, got)
 		}
 	}
 }
 
+// The fields of each Holder are: PID, program name, systemd unit, user.
 func TestHolderIsNamedAsFarAsItIsKnown(t *testing.T) {
 	for _, c := range []struct {
 		holder         Holder
@@ -97,7 +100,7 @@ func TestUnitIn(t *testing.T) {
 		"0::/": "",
 	} {
 		if got := unitIn(path); got != want {
-			t.Errorf("%s is of %q, want %q", path, got, want)
+			t.Errorf("%s: got the unit %q, want %q", path, got, want)
 		}
 	}
 }
@@ -121,7 +124,9 @@ func TestAddressesOfQUIC(t *testing.T) {
 	}
 }
 
-// A program that has a port for UDP is named, and not the nginx that has it for TCP.
+// If another program occupies the UDP port for HTTP/3, the error must name that program, not the nginx on the same TCP port.
+//
+// This test and the following tests use a real nginx. conf(name, "", "") is a minimal nginx.conf that responds with its name.
 func TestUDPPortIsTaken(t *testing.T) {
 	b := newBench(t)
 	if !b.inst.Features.HTTP3 {
@@ -150,7 +155,8 @@ func TestUDPPortIsTaken(t *testing.T) {
 	}
 }
 
-// In external mode no log says why nginx did not take an address. It is told by whom, and before the time-out.
+// In external mode, systemd runs nginx and there is no log file that explains a failed bind.
+// The error must still name the conflicting process, and must arrive before the reload timeout.
 func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
 	b := newBench(t)
 	c := b.config()
@@ -174,20 +180,20 @@ func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("it was told after the time-out: %v", err)
+		t.Errorf("the conflict was reported only after the timeout: %v", err)
 	}
 	if got, err := b.get("/"); got != "one" {
 		t.Errorf("%q, %v", got, err)
 	}
 }
 
-// Where no nginx runs, whoever holds its addresses is why.
+// If nginx is not running and another process occupies its port, the error must name that process as the cause.
 func TestAnotherHasTheAddressOfAProxyThatDoesNotRun(t *testing.T) {
 	b := newBench(t)
 	c := b.config()
 	c.Mode = External
 	p := New(c)
-	if err := p.Apply(t.Context(), b.conf("one", "", "")); err != ErrNotRunning { //nolint:errorlint // it alone
+	if err := p.Apply(t.Context(), b.conf("one", "", "")); err != ErrNotRunning { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("%v", err)
 	}
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", b.port))
@@ -202,7 +208,7 @@ func TestAnotherHasTheAddressOfAProxyThatDoesNotRun(t *testing.T) {
 	}
 }
 
-// What our own nginx listens on is nobody else's: neither of a master, nor of workers that outlived theirs.
+// A port of a Proxy's own nginx is not a conflict. For a Proxy with a different nginx.conf, the same port is a conflict.
 func TestOurOwnListenersAreNotAnothers(t *testing.T) {
 	b := newBench(t)
 	p := New(b.config())

@@ -9,6 +9,9 @@ import (
 	"testing"
 )
 
+// nginx's user can write to ProxyDir, and could plant symlinks there for the files that `nginx -t` creates.
+// Install must therefore test a temporary copy of the configuration (".check-*") that avoids this folder.
+// The symlinks here point into a private folder, which must stay empty.
 func TestCheckFollowsNoLinkInTheProxysFolder(t *testing.T) {
 	b := newBench(t)
 	private := t.TempDir()

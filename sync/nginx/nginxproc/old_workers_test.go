@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// hold opens a connection to a worker of the present load, with a request that lasts as long as it does.
+// startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body.
+// The unfinished request keeps that worker alive after a reload.
 func (b *bench) hold() net.Conn {
 	b.t.Helper()
 	conn, err := net.Dial("unix", b.path("held.sock"))
@@ -29,7 +30,7 @@ func (b *bench) hold() net.Conn {
 	return conn
 }
 
-// count says how many workers have a title.
+// countWorkers returns the number of nginx workers with the given process title.
 func count(p *Proxy, title string) int {
 	n := 0
 	for _, c := range children(p.Condition().MasterPID) {
@@ -40,8 +41,8 @@ func count(p *Proxy, title string) int {
 	return n
 }
 
-// TestOldLoadsAreBounded: requests that last keep the workers of old loads, the youngest ones; what begins while there are
-// many of them is served.
+// TestDrainingGenerationsAreLimited reloads nginx many times, and leaves a pending request on the worker of each configuration
+// (generation). The oldest workers beyond the limit must be terminated, and the requests on all other workers must complete.
 func TestOldLoadsAreBounded(t *testing.T) {
 	b := newBench(t)
 	p := New(b.config())
@@ -56,7 +57,7 @@ func TestOldLoadsAreBounded(t *testing.T) {
 	}
 	b.eventually("old workers end", func() bool { return count(p, workerTitle+" is shutting down") == maxOldLoads })
 	if now, most := p.DrainingLoads(); now != maxOldLoads || most != maxOldLoads {
-		t.Errorf("%d earlier loads of %d", now, most)
+		t.Errorf("%d draining generations, with a limit of %d", now, most)
 	}
 	var served []bool
 	for _, conn := range held {
@@ -67,7 +68,7 @@ func TestOldLoadsAreBounded(t *testing.T) {
 		}
 		served = append(served, err == nil && string(answer) == "HTTP/1.1 200 OK")
 	}
-	cut := loads - 1 - maxOldLoads
+	cut := loads - 1 - maxOldLoads // the newest generation is active, so it does not count
 	want := slices.Concat(slices.Repeat([]bool{false}, cut), slices.Repeat([]bool{true}, loads-cut))
 	if !slices.Equal(served, want) {
 		t.Errorf("served %v, want %v", served, want)

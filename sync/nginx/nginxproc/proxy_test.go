@@ -26,7 +26,8 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// The smallest configuration that reports as the real one does: boot, generation, master, workers.
+// confTemplate is a minimal nginx.conf. Like the real one, it reports the master's PID and each worker's generation on the control
+// socket. The generation is the name of a configuration. GET / responds with it, so that tests can see which configuration is active.
 var stand = template.Must(template.New("").Parse(`
 {{range .Modules}}load_module {{.}};
 {{end}}daemon off;
@@ -71,6 +72,7 @@ http {
 }
 `))
 
+// nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends.
 type bench struct {
 	t      *testing.T
 	dir    string
@@ -98,7 +100,7 @@ func newBench(t *testing.T) *bench {
 	b.client = luapush.New(luapush.Config{Socket: b.path("control.sock"), Timeout: 10 * time.Second})
 	t.Cleanup(func() {
 		b.client.Close()
-		// Again, for a master may have replaced a worker before it was killed itself.
+		// Kill in a loop, because a master may start a new worker just before it is killed itself.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Minute)
 		defer cancel()
 		err := poll(ctx, 10*time.Millisecond, func() bool {
@@ -123,6 +125,7 @@ func newBench(t *testing.T) *bench {
 
 func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
 
+// conf renders confTemplate. initLua runs when nginx loads the configuration, and extraDirectives are added to the http block.
 func (b *bench) conf(generation, init, extra string) Conf {
 	b.t.Helper()
 	var text bytes.Buffer
@@ -145,7 +148,7 @@ func (b *bench) config() Config {
 	}
 }
 
-// run runs p as the daemon does, and gives the function that ends it.
+// runInBackground calls Run in a goroutine, as the daemon does. The returned function stops it, and may be called repeatedly.
 func (b *bench) run(p *Proxy) (stop func() error) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	done := make(chan error, 1)
@@ -167,8 +170,8 @@ func (b *bench) run(p *Proxy) (stop func() error) {
 	return stop
 }
 
-// startElsewhere starts nginx as a daemon before us did, which has ended since: as long as its first
-// parent lives, nginx takes no USR2.
+// startIndependently starts nginx from a shell that then exits, as if an earlier daemon had started it.
+// The shell must exit because nginx ignores the upgrade signal USR2 while its original parent lives.
 func (b *bench) startElsewhere(c Conf) {
 	b.t.Helper()
 	if err := os.WriteFile(b.path("nginx.conf"), c.Text, confMode); err != nil {
@@ -186,10 +189,10 @@ func (b *bench) startElsewhere(c Conf) {
 	}
 	b.eventually("nginx", b.serves(c.Generation))
 	_ = in.Close()
-	_ = parent.Wait() // read has met the end: that is not a success
+	_ = parent.Wait() // the shell exits with an error, because "read" gets EOF
 }
 
-// get asks the proxy, on a fresh connection.
+// get sends a request to nginx on a new connection, and returns the response body.
 func (b *bench) get(path string) (string, error) {
 	c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", b.port, path))
@@ -200,7 +203,7 @@ func (b *bench) get(path string) (string, error) {
 	return string(body), errors.Join(err, res.Body.Close())
 }
 
-// eventually polls: nginx gives no signal for what is waited for here.
+// eventually polls until done returns true. what describes the awaited event in the failure message.
 func (b *bench) eventually(what string, done func() bool) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), 2*time.Minute)
@@ -246,12 +249,12 @@ func TestStartReloadStop(t *testing.T) {
 	b.apply(p, b.conf("two", "", ""))
 	b.eventually("the new generation", b.serves("two"))
 	if got := <-slow; got != "slow\n<nil>" {
-		t.Errorf("a request over the reload: %s", got)
+		t.Errorf("a request during the reload: %s", got)
 	}
 	if p.Condition().MasterPID != pid {
 		t.Error("the master changed")
 	}
-	// setsid: a session and group of its own, not ours.
+	// The master must lead its own process group, so that it outlives the daemon.
 	if pgid, err := unix.Getpgid(pid); err != nil || pgid != pid {
 		t.Errorf("process group %d of master %d, %v", pgid, pid, err)
 	}
@@ -259,7 +262,7 @@ func TestStartReloadStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := inspect(pid); ok {
-		t.Error("the master runs on")
+		t.Error("the master is still running")
 	}
 	for _, f := range []string{"control.sock", "nginx.conf.new", "nginx.conf.last", "nginx.pid"} {
 		if _, err := os.Stat(b.path(f)); !errors.Is(err, os.ErrNotExist) {
@@ -301,16 +304,16 @@ func TestBrokenConfKeepsLastGood(t *testing.T) {
 			}
 		})
 	}
-	// And it still takes a good one.
+	// A valid configuration must still work after the failures.
 	b.apply(p, b.conf("better", "", ""))
 	b.eventually("the better generation", b.serves("better"))
 }
 
-// A configuration whose workers run other Lua than they should: the generation tells.
+// If the workers never report the expected generation, Apply must time out and roll back.
 func TestReloadThatNobodyReports(t *testing.T) {
 	b := newBench(t)
 	cfg := b.config()
-	cfg.ReloadTimeout = 5 * time.Second // within which the good one must be up, and which the other one takes
+	cfg.ReloadTimeout = 5 * time.Second // long enough for the good start; the bad reload waits this long
 	p := New(cfg)
 	b.run(p)
 	b.apply(p, b.conf("good", "", ""))
@@ -339,6 +342,7 @@ func TestFirstStartFails(t *testing.T) {
 	b.apply(p, b.conf("good", "", ""))
 }
 
+// A killed master must be restarted, and its orphaned workers must be stopped.
 func TestMasterKilled(t *testing.T) {
 	b := newBench(t)
 	p := New(b.config())
@@ -369,7 +373,7 @@ func TestMasterKilled(t *testing.T) {
 	}
 }
 
-// A new master takes the listeners of the workers that its predecessor left: nobody is refused.
+// The new master inherits the listeners of the killed master's workers, so no connection is refused.
 func TestMasterKilledUnderLoad(t *testing.T) {
 	b := newBench(t)
 	b.startElsewhere(b.conf("one", "", ""))
@@ -396,8 +400,8 @@ func TestMasterKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// nginx's own upgrade: the workers of the old master are retired, the new master is the one that is
-// kept; when that dies the old one is taken back.
+// TestHandOver triggers nginx's binary upgrade with USR2. The Proxy must switch to the new master exactly once.
+// If the new master is then killed, another master must take over.
 func TestHandOver(t *testing.T) {
 	b := newBench(t)
 	b.startElsewhere(b.conf("one", "", ""))
@@ -441,7 +445,7 @@ func TestHandOver(t *testing.T) {
 	})
 }
 
-// The daemon restarts: nginx serves on, the next daemon adopts it and reloads it.
+// While the daemon restarts, nginx keeps serving. The next daemon adopts nginx and can reload it.
 func TestAdopt(t *testing.T) {
 	b := newBench(t)
 	first := New(b.config())
@@ -464,8 +468,7 @@ func TestAdopt(t *testing.T) {
 	}
 	b.apply(second, b.conf("two", "", ""))
 	b.eventually("the new generation", b.serves("two"))
-	// The adopted master is not a child of the second daemon (here it is one of the test): its death is
-	// seen anyway.
+	// The second daemon must notice the master's death, although it did not start that master.
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -476,7 +479,7 @@ func TestAdopt(t *testing.T) {
 	b.eventually("the last configuration", b.serves("two"))
 }
 
-// Daemon and master die; the workers live on. The next daemon ends them and starts a master.
+// The daemon and the master die, but the workers keep serving. The next daemon must replace them with a new master.
 func TestOrphansAtStart(t *testing.T) {
 	b := newBench(t)
 	pid := b.leftRunning(b.conf("one", "", ""))
@@ -506,7 +509,7 @@ func TestDeadAndLivingSockets(t *testing.T) {
 	b.run(p)
 	err = p.Apply(t.Context(), b.conf("one", "", ""))
 	if err == nil || !strings.Contains(err.Error(), "another process listens") {
-		t.Errorf("a living foreign socket: %v", err)
+		t.Errorf("while another process listens on the socket: %v", err)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -514,6 +517,7 @@ func TestDeadAndLivingSockets(t *testing.T) {
 	b.apply(p, b.conf("one", "", ""))
 }
 
+// In external mode, the Proxy reloads nginx but never starts or restarts it.
 func TestExternal(t *testing.T) {
 	b := newBench(t)
 	cfg := b.config()
@@ -526,7 +530,7 @@ func TestExternal(t *testing.T) {
 	if err := p.Apply(t.Context(), b.conf("one", "", "")); !errors.Is(err, ErrNotRunning) {
 		t.Fatalf("error %v", err)
 	}
-	// Somebody else starts it.
+	// Start nginx, as systemd would.
 	cmd := exec.CommandContext(t.Context(), b.inst.Binary, "-p", b.dir, "-c", b.path("nginx.conf"))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -544,7 +548,7 @@ func TestExternal(t *testing.T) {
 	}
 }
 
-// A stale pid file, or a process that got the ID of a dead master, is never taken for the proxy.
+// If another program has reused the PID of a dead master, it must not be adopted, even if the PID file and the workers report that PID.
 func TestForeignProcessIsNotAdopted(t *testing.T) {
 	b := newBench(t)
 	self := strconv.Itoa(os.Getpid())
@@ -600,8 +604,8 @@ func TestProcessWait(t *testing.T) {
 	}
 }
 
-// The control socket of a living master is removed: another master takes its place, makes the socket
-// again, and nobody is refused meanwhile.
+// TestSocketRemoved deletes the control socket of a running master. A new master must take over and recreate the socket, and no
+// request may fail meanwhile.
 func TestSocketRemoved(t *testing.T) {
 	for name, child := range map[string]bool{"our child": true, "adopted": false} {
 		t.Run(name, func(t *testing.T) {
@@ -622,7 +626,7 @@ func TestSocketRemoved(t *testing.T) {
 					t.Fatal(err)
 				}
 				if p.Adopt(t.Context()) {
-					t.Error("adopted a proxy that cannot be spoken to")
+					t.Error("adopted a proxy without a control socket")
 				}
 				ended := make(chan struct{})
 				refused := make(chan error, 1)
@@ -664,7 +668,7 @@ func TestSocketRemoved(t *testing.T) {
 	}
 }
 
-// In external mode only whoever runs nginx can bring the socket back.
+// In external mode, a deleted control socket must lead to an error that asks for a restart, and not to a useless reload.
 func TestSocketRemovedExternal(t *testing.T) {
 	b := newBench(t)
 	cfg := b.config()
@@ -701,7 +705,7 @@ func TestSocketRemovedExternal(t *testing.T) {
 	}
 }
 
-// startedAgain restarts nginx as a unit does, and leaves it running with its sockets.
+// restartExternally restarts nginx as systemd would, and waits until the Proxy can use the control socket again.
 func (b *bench) startedAgain(p *Proxy) {
 	b.t.Helper()
 	master, err := os.ReadFile(b.path("nginx.pid"))
@@ -717,7 +721,7 @@ func (b *bench) startedAgain(p *Proxy) {
 	}
 	b.eventually("the end", func() bool { _, ok := inspect(pid); return !ok })
 	b.startElsewhere(b.conf("one", "", ""))
-	b.eventually("the proxy that can be spoken to", func() bool {
+	b.eventually("the new control socket", func() bool {
 		running, err := p.Resume(b.t.Context())
 		return running && err == nil
 	})

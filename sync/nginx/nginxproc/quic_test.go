@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestQUICListenersAreInherited: a new master gets the sockets of UDP of workers whose master was killed, all of them.
+// TestQUICListenersAreInherited kills the master of an nginx whose two workers each have a UDP socket for QUIC.
+// The next daemon must start a master that inherits both sockets instead of creating new ones.
 func TestQUICListenersAreInherited(t *testing.T) {
 	b := newBench(t)
 	if !b.inst.Features.HTTP3 {
@@ -45,13 +46,13 @@ func TestQUICListenersAreInherited(t *testing.T) {
 	}
 }
 
-// quicConf has a listener for HTTP/3, too.
+// quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
 func (b *bench) quicConf(generation string) Conf {
 	b.t.Helper()
 	return b.conf(generation, "", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }", b.port, b.path("crt"), b.path("key")))
 }
 
-// udpSockets gives the inodes of those on the port of the bench.
+// udpSockets returns the sorted inodes of the UDP sockets on nginx's port.
 func (b *bench) udpSockets() []string {
 	b.t.Helper()
 	text, err := os.ReadFile("/proc/net/udp")
@@ -69,7 +70,7 @@ func (b *bench) udpSockets() []string {
 	return all
 }
 
-// writeCertificate writes the one that httptest has.
+// writeCertificate writes httptest's built-in certificate and key to the files "crt" and "key".
 func (b *bench) writeCertificate() {
 	b.t.Helper()
 	server := httptest.NewTLSServer(nil)

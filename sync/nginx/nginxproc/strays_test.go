@@ -18,7 +18,10 @@ import (
 	hostprocess "headgate/internal/process"
 )
 
-// diesAt is a log that ends the goroutine which writes a certain message.
+// These tests cover stray nginx processes: workers whose master has died ("orphans"), and second masters.
+// Each Proxy plays one run of the daemon. conf("one", initLua, "") is a minimal nginx.conf that responds with "one".
+//
+// crashOnLog is a log writer that simulates a crash of the daemon. It ends the goroutine that logs the given text.
 type diesAt string
 
 func (d diesAt) Write(line []byte) (int, error) {
@@ -28,7 +31,7 @@ func (d diesAt) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// leftRunning starts nginx with a daemon that stops afterwards, and gives the master.
+// startUnsupervised starts nginx, stops the daemon that started it, and returns the PID of the master, which keeps running.
 func (b *bench) leftRunning(c Conf) int {
 	b.t.Helper()
 	p := New(b.config())
@@ -48,7 +51,7 @@ func (b *bench) kill(pid int) {
 	b.eventually("the end of a killed process", func() bool { _, ok := inspect(pid); return !ok })
 }
 
-// servesAlone waits until nobody takes connections but the master of p and its one worker.
+// waitForNoStrays waits until the proxy's master and its single worker are the only nginx processes that listen.
 func (b *bench) servesAlone(p *Proxy) {
 	b.t.Helper()
 	b.eventually("one master with its worker", func() bool {
@@ -59,7 +62,7 @@ func (b *bench) servesAlone(p *Proxy) {
 	b.eventually("service", b.serves("one"))
 }
 
-// A daemon dies after it has started a new master, and before it has ended the workers of the dead one. The next daemon ends them.
+// The second daemon starts a new master, but crashes before it stops the orphans of the first master. The third daemon must stop them.
 func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	b := newBench(t)
 	b.kill(b.leftRunning(b.conf("one", "", "")))
@@ -81,8 +84,8 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	b.servesAlone(third)
 }
 
-// A daemon dies while the master that it has started reads its configuration. The next daemon does not know that process for a
-// master yet, and starts another on the same listeners.
+// A daemon dies while its new master is still loading the configuration. The next daemon cannot recognise that process as a master
+// yet, and starts another master on the same listeners. It must stop the slow master later.
 func TestTwoMasters(t *testing.T) {
 	b := newBench(t)
 	b.kill(b.leftRunning(b.conf("one", b.holding(), "")))
@@ -97,7 +100,7 @@ func TestTwoMasters(t *testing.T) {
 	if err := slow.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = slow.Wait() }) // it is killed
+	t.Cleanup(func() { _ = slow.Wait() }) // the Proxy kills it
 	inherited.close()
 	b.eventually("the slow master", func() bool { return !removed(b.path("held")) })
 
@@ -112,13 +115,13 @@ func TestTwoMasters(t *testing.T) {
 	b.servesAlone(p)
 }
 
-// A worker has its master's title until it has started. One whose master dies meanwhile is no master.
+// A starting worker still has its master's process title. If the master dies at that moment, the worker must not be adopted as a master.
 func TestStartingWorkerIsNoMaster(t *testing.T) {
 	b := newBench(t)
 	c := b.conf("one", "", "")
 	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+b.holding(), 1))
 	master := b.leftRunning(c)
-	if err := os.Chmod(b.dir, 0o777); err != nil { //nolint:gosec // the workers of root's nginx are nobody
+	if err := os.Chmod(b.dir, 0o777); err != nil { //nolint:gosec // under root, the workers run as the user "nobody"
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
@@ -143,7 +146,8 @@ func TestStartingWorkerIsNoMaster(t *testing.T) {
 	b.servesAlone(p)
 }
 
-// holding is Lua: the first process to find the file "hold" renames it to "held", and waits until that is gone.
+// pauseLua returns Lua code with which a test can pause an nginx process. The test creates the file "hold".
+// The next process that runs the code renames the file to "held", and blocks until the test deletes it.
 func (b *bench) holding() string {
 	return fmt.Sprintf(`if os.rename(%q, %[2]q) then
 		local ffi = require("ffi")
@@ -152,11 +156,11 @@ func (b *bench) holding() string {
 	end `, b.path("hold"), b.path("held"))
 }
 
-// The workers of a master that dies during the search are no strays: nobody else listens.
+// If the master dies during the search for strays, its workers must not be stopped, because they are the only processes that serve.
 func TestMasterDiesDuringTheSearch(t *testing.T) {
 	b := newBench(t)
 	p := New(b.config())
-	// A large process takes longer to die.
+	// A large process takes longer to die, which makes the race more likely.
 	b.apply(p, b.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
 	for range 10 {
 		master := p.Condition().MasterPID
@@ -182,7 +186,8 @@ func TestMasterDiesDuringTheSearch(t *testing.T) {
 	}
 }
 
-// proxy.mode is changed to managed while nginx runs. That master has forked, too, to detach itself.
+// This simulates changing proxy.mode to managed while an nginx that systemd started is running.
+// Its master has forked to daemonize, and must not be mistaken for a forked worker.
 func TestDetachedMasterIsAdopted(t *testing.T) {
 	b := newBench(t)
 	c := b.conf("one", "", "")

@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestOwnFolder: what another user's nginx -t has made or taken becomes ours, with all that is in it gone; our own stays.
+// TestEnsureOwnedFolders covers temporary folders that `nginx -t` has created for the wrong user.
+// They must be replaced with empty folders of the current user. The current user's folder, "mine", must keep its contents.
 func TestOwnFolder(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("giving a folder away needs root")
+		t.Skip("changing the owner of a folder needs root")
 	}
 	dir := t.TempDir()
 	for _, name := range []string{"mine/kept", "foreign", "full/file"} {

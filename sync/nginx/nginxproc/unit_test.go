@@ -19,7 +19,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// detached is a configuration for the commands of a unit: in the background, with the PID file on the command line.
+// daemonizedConf returns a test configuration for an nginx that systemd runs: it has "daemon on" and no pid directive.
+// nginx responds to GET / with generation, and runs initLua when it loads the configuration.
 func (b *bench) detached(generation, init string) Conf {
 	b.t.Helper()
 	c := b.conf(generation, init, "")
@@ -28,7 +29,7 @@ func (b *bench) detached(generation, init string) Conf {
 	return c
 }
 
-// unit makes what one command of the unit is: it knows of no master, and ends with the command.
+// newUnitProxy returns a Proxy for one command of nginx's systemd unit. Each command is a new process, so it knows no master yet.
 func (b *bench) unit() *Proxy {
 	cfg := b.config()
 	cfg.Mode, cfg.PIDFile, cfg.Candidate = External, b.path("nginx.pid"), b.path("nginx.conf.boot")
@@ -45,10 +46,11 @@ func (b *bench) launch(c Conf) process {
 	return b.launchAgain()
 }
 
-// launcher names the folder of the nginx that TestHelperLaunch starts.
+// launchDirEnv is the environment variable that passes nginx's folder to TestHelperLaunch.
 const launcher = "HEADGATE_TEST_LAUNCH"
 
-// launchAgain starts a master from another process, as the unit does: nginx heeds USR2 only when that has ended.
+// launchInSubprocess starts a master from a short-lived process, as the systemd unit does.
+// nginx ignores the upgrade signal USR2 until its parent has exited.
 func (b *bench) launchAgain() process {
 	b.t.Helper()
 	cmd := exec.CommandContext(b.t.Context(), os.Args[0], "-test.run=^TestHelperLaunch$")
@@ -64,10 +66,11 @@ func (b *bench) launchAgain() process {
 	return m
 }
 
+// TestHelperLaunch is not a real test. It is the subprocess of launchInSubprocess.
 func TestHelperLaunch(t *testing.T) {
 	dir := os.Getenv(launcher)
 	if dir == "" {
-		return // a helper of the other tests, which run it in a process of its own
+		return
 	}
 	inst, err := Detect(t.Context(), Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	if err != nil {
@@ -80,8 +83,7 @@ func TestHelperLaunch(t *testing.T) {
 	}
 }
 
-// unbroken opens fresh connections all the time until the test calls the result, which fails the test when one was
-// refused or got no answer.
+// startTraffic keeps sending requests on new connections. The returned function stops that, and fails the test if any request failed.
 func (b *bench) unbroken() (end func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	failed := make(chan error, 1)
@@ -139,7 +141,8 @@ func TestLaunchTellsThatNginxEnded(t *testing.T) {
 	}
 }
 
-// TestNobodyNoticesANewMaster: it is killed, or restarted, or upgraded several times in all orders.
+// TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step is either a function that kills the master
+// before a new launch, or nil for a binary upgrade.
 func TestNobodyNoticesANewMaster(t *testing.T) {
 	b := newBench(t)
 	m := b.launch(b.detached("one", ""))
@@ -191,7 +194,7 @@ func TestUpgradeOfNothing(t *testing.T) {
 	}
 }
 
-// TestUpgradeThatFails: the new master does not come up, and the old one serves on.
+// If the new master fails to start, the old master must keep serving.
 func TestUpgradeThatFails(t *testing.T) {
 	b := newBench(t)
 	m := b.launch(b.detached("one", ""))
@@ -201,10 +204,10 @@ func TestUpgradeThatFails(t *testing.T) {
 	cfg := b.unit().cfg
 	cfg.ReloadTimeout = time.Second
 	if _, err := New(cfg).Upgrade(t.Context()); err == nil {
-		t.Fatal("an upgrade to what does not start has succeeded")
+		t.Fatal("the upgrade succeeded although the new master cannot start")
 	}
 	if !m.alive() || !b.serves("one")() {
-		t.Error("the old one does not serve on")
+		t.Error("the old master has stopped serving")
 	}
 }
 
@@ -227,8 +230,7 @@ func TestHangUp(t *testing.T) {
 	b.eventually("the new generation", b.serves("two"))
 }
 
-// TestTheUnitIsAskedWhereASignalIsNotPermitted: the daemon is another user than nginx.
-// TestAnotherProgram: a master does not get the configuration of another program than its own, nor is it replaced by itself.
+// If the configured binary is not the binary of the running master, both a reload and an upgrade must fail and ask for a restart.
 func TestAnotherProgram(t *testing.T) {
 	b := newBench(t)
 	m := b.launch(b.detached("1", ""))
@@ -252,6 +254,7 @@ func TestAnotherProgram(t *testing.T) {
 	}
 }
 
+// A daemon that runs as a different user than nginx may not signal the master. It must then ask systemd to reload the unit.
 func TestTheUnitIsAskedWhereASignalIsNotPermitted(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("becoming another user needs root")
@@ -269,10 +272,11 @@ func TestTheUnitIsAskedWhereASignalIsNotPermitted(t *testing.T) {
 	if err := p.hangUp(t.Context()); err != nil || asked != 0 {
 		t.Errorf("%v; the unit was asked %d times although a signal is permitted", err, asked)
 	}
+	// runAsNobody runs f as an unprivileged user. The raw system call changes the UID of one thread only.
 	as := func(f func() error) error {
 		done := make(chan error)
 		go func() {
-			runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
+			runtime.LockOSThread() // never unlocked, so that Go discards the thread afterwards
 			const nobody = 65534
 			if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, nobody, nobody, nobody); errno != 0 {
 				done <- errno
@@ -287,7 +291,7 @@ func TestTheUnitIsAskedWhereASignalIsNotPermitted(t *testing.T) {
 	}
 	p.cfg.ReloadUnit = nil
 	if err := as(func() error { return p.hangUp(t.Context()) }); !errors.Is(err, os.ErrPermission) {
-		t.Errorf("with nobody to ask: %v", err)
+		t.Errorf("without ReloadUnit: %v", err)
 	}
 }
 

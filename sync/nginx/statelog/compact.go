@@ -16,11 +16,11 @@ import (
 	"headgate/internal/statefile"
 )
 
-// syncPeriod is the least time between two fsyncs, and between attempts to get a broken disk back.
+// syncPeriod is the minimum time between two fsyncs, and between two attempts to recover from a write error.
 const syncPeriod = time.Second
 
-// Run makes what was appended durable and compacts the file, at most once a second, until ctx ends;
-// then it syncs once more. It does nothing while nothing is appended. It returns nil.
+// Run does the background work of the state log, the append-only file of all updates ("pushes") that were sent to nginx.
+// After an append, it fsyncs or compacts the file, at most once a second. When ctx ends, it does so once more and returns nil.
 func (l *Log) Run(ctx context.Context) error {
 	for {
 		select {
@@ -37,7 +37,7 @@ func (l *Log) Run(ctx context.Context) error {
 	}
 }
 
-// maintain does what is due: a compaction, or an fsync.
+// maintain compacts or fsyncs the file, if either is needed.
 func (l *Log) maintain() {
 	switch due := l.due(); due {
 	case dueCompaction:
@@ -60,6 +60,8 @@ const (
 	dueCompaction
 )
 
+// nextTask decides which maintenance is needed. A "detached" log does not append to its file, for example after a write error.
+// It keeps new pushes in memory until a compaction writes a new file.
 func (l *Log) due() duty {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,10 +69,10 @@ func (l *Log) due() duty {
 	case l.detached && l.appended:
 		return dueCompaction
 	case l.detached:
-		// This process has pushed nothing. The file may be all that the proxy has, or another process may write it, so only a newer state
-		// replaces it.
+		// This process has pushed nothing, so leave the file alone. It may be the proxy's only copy of the state, or another process may be
+		// writing it.
 		return dueNothing
-	case l.size > 2*l.live && l.size > l.cfg.CompactBytes:
+	case l.size > 2*l.live && l.size > l.cfg.CompactBytes: // more than half of the file is obsolete
 		return dueCompaction
 	case l.dirty:
 		return dueSync
@@ -90,14 +92,14 @@ func (l *Log) sync() error {
 	f := l.file
 	l.dirty = false
 	l.mu.Unlock()
-	// Not under the lock: a push must not wait for the disk. Only Run replaces the file.
+	// Sync without the lock, so that a push does not wait for the disk. That is safe because only this goroutine replaces the file.
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("fsync the state log: %w", err)
 	}
 	return l.inPlace(f)
 }
 
-// inPlace makes sure that the proxy would find f: somebody may have removed or replaced the file.
+// checkStillAtPath returns an error if the open file f has been deleted or replaced, because nginx would then not find it.
 func (l *Log) inPlace(f *os.File) error {
 	ours, err := f.Stat()
 	if err != nil {
@@ -113,8 +115,8 @@ func (l *Log) inPlace(f *os.File) error {
 	return nil
 }
 
-// compact writes the whole state as one push into a new file beside the log and puts that in its
-// place. Pushes go on meanwhile: they are collected and added before the new file takes over.
+// compact replaces the log with a new file that contains the current state as a single push.
+// Pushes that arrive meanwhile are collected in l.tail, and appended to the new file before it replaces the log.
 func (l *Log) compact() error {
 	s, err := l.freeze()
 	if err != nil {
@@ -137,14 +139,15 @@ func (l *Log) compact() error {
 	return nil
 }
 
-// frozen is the state at the start of a compaction.
+// stateSnapshot is the state at the start of a compaction.
 type frozen struct {
 	revision uint64
-	pointers map[string]string
-	bodies   map[string]place
+	pointers map[string]string // object name → hash of its body
+	bodies   map[string]place  // hash → location of the object's JSON body
 	file     *os.File
 }
 
+// beginCompaction takes a snapshot, and starts collecting later pushes in l.tail.
 func (l *Log) freeze() (frozen, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +158,7 @@ func (l *Log) freeze() (frozen, error) {
 	return frozen{l.revision, maps.Clone(l.pointers), maps.Clone(l.bodies), l.file}, nil
 }
 
-// writeWhole writes s to a new file at path, synced. It returns where each body lies in it.
+// writeSnapshot writes and syncs a new file at path. It returns the open file, the offset of each body by hash, and the file's size.
 func (l *Log) writeWhole(path string, s frozen) (*os.File, map[string]int64, int64, error) {
 	w := newWriter(magic, s.revision, int(liveBytes(s.pointers, s.bodies)), len(s.bodies))
 	w.add(schemaRecord())
@@ -188,7 +191,7 @@ func (l *Log) writeWhole(path string, s frozen) (*os.File, map[string]int64, int
 	return f, e.places, int64(len(e.bytes)), nil
 }
 
-// takeOver adds the collected pushes to the new file and makes it the log.
+// switchToFile appends the collected pushes to the new file, and renames that file over the log.
 func (l *Log) takeOver(f *os.File, path string, places map[string]int64, size int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -227,7 +230,7 @@ func (l *Log) takeOver(f *os.File, path string, places map[string]int64, size in
 	return nil
 }
 
-// add collects a push. A body that an earlier push brought keeps its place.
+// add collects a push during a compaction. If a body occurs twice, its first offset is kept.
 func (t *tail) add(e encoded) {
 	for hash, at := range e.places {
 		if _, there := t.places[hash]; !there {

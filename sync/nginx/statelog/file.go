@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileMode: the log holds private keys; only the daemon and the proxy's group read it.
+// fileMode lets only the daemon and nginx's group read the log, because the log contains private keys.
 const fileMode = 0o640
 
 func openLog(path string) (*os.File, error) {
@@ -23,7 +23,7 @@ func openLog(path string) (*os.File, error) {
 	return f, nil
 }
 
-// own gives the file its mode and group.
+// setPermissions sets the mode and the group of a new log file.
 func (l *Log) own(f *os.File) error {
 	if err := f.Chmod(fileMode); err != nil {
 		return fmt.Errorf("set the mode of the state log: %w", err)
@@ -36,8 +36,8 @@ func (l *Log) own(f *os.File) error {
 	return nil
 }
 
-// takeLock makes this process the only writer. The lock lies in a file of its own: the log itself is
-// replaced by each compaction. The kernel drops the lock when the process ends, however it ends.
+// takeLock makes this process the only writer of the log. It locks a separate file, because each compaction replaces the log file.
+// The kernel releases the lock when the process exits, even after a crash.
 func (l *Log) takeLock() error {
 	if l.lock != nil {
 		return nil

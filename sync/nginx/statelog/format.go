@@ -12,22 +12,30 @@ import (
 	"headgate/gateway/luastate"
 )
 
+// The state log stores the updates ("pushes") that the daemon has sent to nginx, so that nginx can restore its routes after a restart.
+//
+//	file  = magic, push...
+//	push  = batch...          the last batch has flagLast
+//	batch = header, record... integers are big-endian
+//
+// A record adds or removes a body (a JSON object, keyed by its hash), sets or deletes a pointer (a name that refers to a body's hash),
+// or commits the push's revision number. The first record of each push has the schema version.
 const (
 	magic      = "HGSTATE1"
 	batchMagic = "HGB1"
-	// batchHeaderBytes: magic, flags u32, revision u64, length u32, crc u32.
+	// A batch header consists of batchMagic, flags (uint32), revision (uint64), payload length (uint32) and CRC-32.
 	batchHeaderBytes = 4 + 4 + 8 + 4 + 4
 	flagLast         = uint32(1)
-	// maxPayloadBytes of a batch, unless one record alone is larger.
+	// maxPayloadBytes limits the payload of a batch, unless a single record is larger.
 	maxPayloadBytes = 1 << 20
-	// maxBatchBytes bounds what a reader takes for one payload: a larger length is damage.
+	// maxBatchBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
 	maxBatchBytes = luastate.RecordHeaderBytes + luastate.MaxKeyBytes + luastate.MaxValueBytes
 	hashBytes     = 32
 )
 
-// ForeignError is a file that this version does not understand as a whole.
+// IncompatibleError means that the file is not a state log, or that it has another schema version.
 type ForeignError struct {
-	// What is foreign about it.
+	// Reason describes the mismatch.
 	What string
 }
 
@@ -44,6 +52,7 @@ func pointerBytes(name string) int64 {
 	return int64(luastate.RecordHeaderBytes + len(name) + hashBytes)
 }
 
+// liveBytes returns the total size of the records that are needed to store the given state.
 func liveBytes(pointers map[string]string, bodies map[string]place) int64 {
 	var n int64
 	for name := range pointers {
@@ -55,7 +64,7 @@ func liveBytes(pointers map[string]string, bodies map[string]place) int64 {
 	return n
 }
 
-// encoded is a push as it stands in the file.
+// encodedPush is a push in the file format.
 type encoded struct {
 	bytes  []byte
 	places map[string]int64 // hash → offset of the body within bytes
@@ -87,14 +96,15 @@ func schemaRecord() luastate.Record {
 type writer struct {
 	revision uint64
 	out      []byte
-	start    int // of the open batch's header
+	start    int // offset of the current batch's header in out
 	places   map[string]int64
 }
 
-// newWriter begins a push after head. It preallocates for the given bytes of records and number of bodies, because growing to 10 MB would
-// leave more than that as garbage.
+// newWriter starts a push whose output begins with prefix. It allocates the whole buffer up front, because growing a buffer to 10 MB
+// would produce more than 10 MB of garbage.
 func newWriter(head string, revision uint64, payload, bodies int) *writer {
-	room := len(head) + payload + (payload/maxPayloadBytes*2+1)*batchHeaderBytes // a batch is at least half full, but the last
+	// To estimate the number of headers, assume that all batches except the last are at least half full.
+	room := len(head) + payload + (payload/maxPayloadBytes*2+1)*batchHeaderBytes
 	w := &writer{revision: revision, out: append(make([]byte, 0, room), head...), places: make(map[string]int64, bodies)}
 	w.open()
 	return w
@@ -120,6 +130,7 @@ func (w *writer) add(r luastate.Record) {
 	}
 }
 
+// endBatch fills in the header of the current batch.
 func (w *writer) seal(flags uint32) {
 	h := w.out[w.start:]
 	copy(h, batchMagic)
@@ -129,7 +140,7 @@ func (w *writer) seal(flags uint32) {
 	binary.BigEndian.PutUint32(h[20:], checksum(h))
 }
 
-// checksum of a batch: flags, revision, length, payload.
+// checksum returns the CRC-32 of a batch's flags, revision, length and payload.
 func checksum(batch []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(batch[4:20]), crc32.IEEETable, batch[batchHeaderBytes:])
 }
@@ -139,17 +150,17 @@ func (w *writer) finish() encoded {
 	return encoded{bytes: w.out, places: w.places}
 }
 
-// contents is what a reader found.
+// contents is the state that results from replaying a log file.
 type contents struct {
 	pointers map[string]string
 	bodies   map[string]place
 	revision uint64
-	end      int64 // offset behind the last whole push; 0 when not even the magic is whole
-	total    int64
+	end      int64 // offset after the last complete push; 0 if the magic is incomplete
+	total    int64 // size of the file
 }
 
-// read takes in all whole pushes of f. It ends without an error at the first byte that does not fit;
-// the error is a *ForeignError for a file of another kind, or one of reading.
+// readLog replays all complete pushes of f. It stops without an error at the first truncated or corrupt push.
+// It returns only I/O errors and *IncompatibleError.
 func read(f *os.File) (contents, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -185,23 +196,23 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 	}
 }
 
-// errBroken stands for bytes that are not a whole push.
+// errCorruptPush means that a push is truncated or corrupt.
 var errBroken = errors.New("no whole push")
 
-// push is one read push; bodies are left in the file.
+// parsedPush is a push that was read from the file. It has only the locations of the bodies, not their data.
 type push struct {
 	revision uint64
 	records  []located
-	end      int64
-	commits  int
-	begun    bool // the schema was read
+	end      int64 // file offset after the push
+	commits  int   // number of commit records; must be 1
+	begun    bool
 }
 
 type located struct {
 	op     luastate.Op
 	key    string
-	hash   string // of a P
-	offset int64  // of a B's value
+	hash   string // for OpPointer: the hash of the body
+	offset int64  // for OpBody: the file offset of the body
 	size   int
 }
 
@@ -254,8 +265,7 @@ func readBatch(r io.ReaderAt, at, total int64) (payload []byte, flags uint32, re
 	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(h[8:]), nil
 }
 
-// take parses the records of a batch whose payload begins at offset. The first batch of a push
-// begins with the schema.
+// parseBatch adds the records of one batch to p. offset is the position of the payload in the file.
 func (p *push) take(payload []byte, offset int64) error {
 	rest := payload
 	for len(rest) > 0 {
@@ -297,7 +307,7 @@ func (p *push) take(payload []byte, offset int64) error {
 	return nil
 }
 
-// apply adds a push; false (and no change) when it does not fit what came before.
+// apply replays a push. If the push refers to a missing body, it changes nothing and returns false.
 func (c *contents) apply(p push) bool {
 	if !c.fits(p) {
 		return false
@@ -314,7 +324,7 @@ func (c *contents) apply(p push) bool {
 			delete(c.pointers, r.key)
 		case luastate.OpDrop:
 			delete(c.bodies, r.key)
-		case luastate.OpRevision: // of the push as a whole, below
+		case luastate.OpRevision: // the revision is set below
 		}
 	}
 	c.revision = p.revision
@@ -322,7 +332,7 @@ func (c *contents) apply(p push) bool {
 	return true
 }
 
-// fits reports whether every pointer of p names a body that is there.
+// hasAllBodies reports whether every pointer in p refers to an existing body or to a body that p adds.
 func (c *contents) fits(p push) bool {
 	fresh := make(map[string]bool)
 	for _, r := range p.records {
@@ -333,7 +343,7 @@ func (c *contents) fits(p push) bool {
 			if _, there := c.bodies[r.hash]; !there && !fresh[r.hash] {
 				return false
 			}
-		case luastate.OpRevision, luastate.OpDelete, luastate.OpDrop: // need nothing
+		case luastate.OpRevision, luastate.OpDelete, luastate.OpDrop: // these records need no body
 		}
 	}
 	return true
