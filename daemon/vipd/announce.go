@@ -16,22 +16,23 @@ import (
 	"headgate/vip/speaker"
 )
 
-// routers implements speaker.Routers with vip/bgp and the loopback interface.
+// routers connects the speaker to BGP, by implementing speaker.Routers. The speaker is the state machine that decides which virtual
+// IPs (VIPs) this host serves. routers announces them to the BGP peers, and keeps them on the loopback interface.
 type routers struct {
 	host       string
 	bgp        *bgp.Speaker
 	loopback   *loopback
 	configured []speaker.VIP // all VIPs of the configuration
 	alone      bool          // gossip.members names no other host
-	resumed    bool          // see speaker.Config.Resumed
+	resumed    bool          // a previous process served BGP VIPs, so their connections may still exist
 	plan       atomic.Pointer[bgpconfig.Plan]
-	kernelOnly atomic.Pointer[map[netip.Addr]bool] // never nil
-	changed    chan struct{}                       // capacity 1: Path may give other answers
-	waiting    *atomic.Bool                        // see rehash.waiting
-	rejoined   func(since time.Time) bool          // see rehash.rejoined
-	away       atomic.Bool                         // all sessions have ended, and nothing is announced until this host has rejoined
+	kernelOnly atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
+	changed    chan struct{}                       // signals that the results of Path may have changed; capacity 1
+	waiting    *atomic.Bool                        // set during startup, while nothing may be announced yet
+	rejoined   func(since time.Time) bool          // reports whether the host may announce again after being isolated
+	away       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
-	mu     sync.Mutex // guards wanted, and orders the calls of bgp.Announce
+	mu     sync.Mutex // guards wanted, and serializes the calls of bgp.Announce
 	wanted []netip.Addr
 }
 
@@ -73,9 +74,9 @@ func modeOf(m bgpconfig.Mode) speaker.Mode {
 	}
 }
 
-// setPlan configures the sessions. The service addresses follow at the next pass of the services; configured VIPs keep their mode.
+// setPlan applies new BGP settings. The addresses of Services are updated in their next pass. Configured VIPs keep their mode.
 //
-// Only a host that is alone asks the routers to keep its routes during a restart. In a group they would keep those of a killed process, too.
+// Graceful restart is only enabled for a single host. In a group, it would make the routers keep sending traffic to a killed process.
 func (r *routers) setPlan(plan bgpconfig.Plan) {
 	if r.alone {
 		plan = plan.WithGracefulRestart(lasting)
@@ -95,9 +96,9 @@ func (r *routers) Announce(addresses []netip.Addr) {
 	r.send()
 }
 
-// send passes the wanted addresses to the sessions. r.mu is held.
+// announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
-// A host that is away still announces the addresses for which it answers ARP, because no other host has connections to those.
+// An isolated host still announces the addresses for which it answers ARP, because no other host has connections to them.
 func (r *routers) send() {
 	addresses := r.wanted
 	if r.away.Load() {
@@ -120,7 +121,7 @@ func (r *routers) announcing() bool {
 	return len(r.wanted) > 0
 }
 
-// Path implements speaker.Routers.
+// Path implements speaker.Routers. It reports whether this host is able and allowed to announce an address.
 func (r *routers) Path(a netip.Addr) speaker.Path {
 	plan := r.plan.Load()
 	withARP := plan.AddsToARP(a)
@@ -133,7 +134,7 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	}
 }
 
-// setServices notes the service addresses whose ports are all forwarded by the kernel.
+// setServices records the BGP service addresses whose ports are all forwarded by the kernel, and so need no local process.
 func (r *routers) setServices(v *served) {
 	only := map[netip.Addr]bool{}
 	for key, s := range v.services {
@@ -147,10 +148,10 @@ func (r *routers) setServices(v *served) {
 	}
 }
 
-// run follows the sessions. A host that has lost them all may have been cut off from its group, too. It would reset the connections of the
-// other hosts if the routers sent it packets before it is back in the ring.
+// run watches the BGP sessions, and delays announcements after all sessions were lost. Such a host may have been cut off from the
+// other gateway hosts too. Until it has rejoined them, it would reset their connections instead of forwarding the packets.
 func (r *routers) run(ctx context.Context) error {
-	var since time.Time // zero without a session
+	var since time.Time // zero while no session is established
 	for {
 		var again <-chan time.Time
 		if r.away.Load() && !since.IsZero() {
@@ -176,7 +177,7 @@ func (r *routers) run(ctx context.Context) error {
 	}
 }
 
-// holdAddresses makes the kernel accept packets for the addresses of BGP among the configured VIPs and these groups.
+// holdBGPAddresses puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
 func (p *Process) holdAddresses(groups []speaker.VIP) {
 	if p.routers == nil {
 		return
@@ -191,20 +192,21 @@ func (p *Process) holdAddresses(groups []speaker.VIP) {
 	}
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	addresses = slices.Compact(addresses)
-	// An address that was handed over while it was announced by ARP is still on the loopback, but not as ours.
+	// An address that has just switched from ARP to BGP may still be on the loopback interface for connection draining. End that first.
 	if err := p.flows.expire(p.flows.keeping(addresses)); err != nil {
 		p.log.Warn("connection draining does not end for addresses that BGP announces now", "err", err)
 	}
 	p.routers.loopback.hold(addresses)
 }
 
-// serve hears which hosts have connections of a VIP of BGP, from the speaker's goroutine.
+// onServersChanged is called from the speaker's goroutine when the set of hosts that serve a BGP VIP changes.
 func (p *Process) serve(vip string, servers []speaker.Server) {
 	p.log.Debug("the servers of a VIP changed", "vip", vip, "servers", servers)
 	p.rehash.expect()
 }
 
-// runSpeaker asks the routers to keep the routes that no other host has taken over, until the next start.
+// runSpeaker runs the speaker. If this host still announces addresses at the end, no other host has taken them over.
+// It then asks the routers to keep those routes until the next start.
 func (p *Process) runSpeaker(ctx context.Context) error {
 	err := p.speaker.Run(ctx)
 	if p.routers.announcing() {

@@ -12,18 +12,20 @@ import (
 	"headgate/internal/socket"
 )
 
-// bgpStatus has no sessions on a host without VIPs. Its times are on the wall clock of now.
+// bgpStatus returns the state of the BGP sessions. A host without virtual IPs has no sessions.
 func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 	if p.bgp == nil {
 		return bgpconfig.Status{Sessions: []bgpconfig.Session{}}
 	}
 	s := p.bgp.Status()
 	for i := range s.Sessions {
+		// Recompute the time from the monotonic clock, so that it stays consistent with now after the wall clock has been adjusted.
 		s.Sessions[i].Since = now.Add(s.Sessions[i].Since.Sub(now))
 	}
 	return s
 }
 
+// serveBGP handles the request of `headgate bgp status`.
 func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
 	s := p.bgpStatus(now)
@@ -38,7 +40,8 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, answer)
 }
 
-// reloadBGP takes the key bgp from the configuration as it is now.
+// reloadBGP rereads headgate.yaml and applies its BGP settings. It fails if a configured address would change its mode, for example
+// from ARP to BGP. It also records which other changes need a restart.
 func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, error) {
 	next, err := p.Reread()
 	if err != nil {
@@ -58,7 +61,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	return "the BGP settings are in force", nil
 }
 
-// keysForRestart lists the changes from running to next that only a restart of the VIP process applies.
+// keysForRestart lists the changed settings that only take effect when this process (headgate-vip) is restarted.
 func keysForRestart(running, next config.Config) (keys []string) {
 	for _, k := range running.Changes(next) {
 		if k.Change == config.ByVIPRestart {
@@ -71,7 +74,8 @@ func keysForRestart(running, next config.Config) (keys []string) {
 	return keys
 }
 
-// replan joins the plan of the configuration with that of the daemon. s.mu is held.
+// updateBGPPlan merges the BGP settings from headgate.yaml with those that the daemon has read from the cluster, and applies them.
+// The caller must hold s.mu.
 func (s *services) replan() {
 	plan := s.configured
 	if s.desired != nil {

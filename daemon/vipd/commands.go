@@ -18,9 +18,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// maxOrderBytes bounds an Order.
+// maxCommandBytes limits the size of a command's request body.
 const maxOrderBytes = 4096
 
+// commandHandler returns the HTTP handler for an administrator's command that affects the virtual IPs (VIPs), such as `headgate vip move`.
+// execute returns the message to show to the administrator.
 func (p *Process) command(do func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if p.speaker == nil {
@@ -32,7 +34,7 @@ func (p *Process) command(do func(context.Context, vipclient.Order) (string, err
 			socket.WriteJSON(w, http.StatusBadRequest, vipclient.Done{Error: "the body is not a valid command: " + err.Error()})
 			return
 		}
-		// A command that was interrupted is finished anyway.
+		// Finish the command even if the client disconnects.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)
 		defer cancel()
 		message, err := do(ctx, order)
@@ -44,6 +46,7 @@ func (p *Process) command(do func(context.Context, vipclient.Order) (string, err
 	}
 }
 
+// move hands a VIP to the named host, and waits until that host owns it.
 func (p *Process) move(ctx context.Context, o vipclient.Order) (string, error) {
 	if err := p.speaker.Move(ctx, o.VIP, election.Host(o.Host)); err != nil {
 		return "", err
@@ -73,6 +76,7 @@ func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
 	return nil
 }
 
+// release gives up a VIP on this host, and waits until it has moved.
 func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error) {
 	if err := p.speaker.Release(ctx, o.VIP); err != nil {
 		return "", err
@@ -87,9 +91,10 @@ func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error
 	return fmt.Sprintf("%s is released; it is at %s", o.VIP, strings.Join(v.ServingHosts(), ", ")), nil
 }
 
+// drain moves all VIPs to other hosts. A marker file keeps the host drained across restarts.
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
 	before := p.groupStatus()
-	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // it says nothing
+	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // the file is empty
 		return "", fmt.Errorf("note that the host is drained: %w", err)
 	}
 	if err := p.speaker.Drain(ctx); err != nil {
@@ -111,10 +116,10 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 }
 
-// left reports that this host gets no new connections of the VIP.
+// hasLeft reports whether this host no longer gets new connections for the VIP.
 func left(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
 
-// isDrained reports that this host has left all VIPs that another one can serve.
+// isDrained reports whether this host has given up every VIP that another host can serve.
 func isDrained(s vipclient.Status) bool {
 	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
 		stays := s.Lasting

@@ -11,7 +11,7 @@ import (
 // maxCredentialBytes leaves room for a large bundle of CAs.
 const maxCredentialBytes = 1 << 20
 
-// applyControlPlane gives the kernel the control-plane nodes that are healthy now.
+// applyControlPlane updates the kernel's load balancer for the Kubernetes API (vip.controlPlane) with the currently healthy API servers.
 func (s *services) applyControlPlane(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,7 +27,8 @@ func (s *services) serveCredentials(w http.ResponseWriter, r *http.Request) {
 	}
 	var credentials vipclient.ClusterCredentials
 	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxCredentialBytes)).Decode(&credentials) != nil {
-		http.Error(w, "the credentials are not valid JSON", http.StatusBadRequest) // the decoder's error could quote them
+		// Do not include the decoder's error, because it could quote the credentials.
+		http.Error(w, "the credentials are not valid JSON", http.StatusBadRequest)
 		return
 	}
 	s.controlPlane.SetCredentials(credentials)

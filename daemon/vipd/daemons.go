@@ -15,14 +15,17 @@ import (
 	"headgate/internal/socket"
 )
 
+// deliveryTimeout limits a request to the local daemon. It gives the daemon time to write a file, but is shorter than the timeout of
+// the remote host that sent the message.
 const (
 	// deliveryTimeout is below the deadline of the host that asks. The daemon may write a file meanwhile.
 	deliveryTimeout = 2500 * time.Millisecond
-	// maxDeliveries keeps a daemon that hangs from taking all streams of the gossip port.
+	// maxDeliveries limits the concurrent requests to the daemon, so that a hanging daemon cannot use up all gossip connections.
 	maxDeliveries = 24
 )
 
-// serveMessage passes a message of this host's daemon to that of another host.
+// serveMessage relays a message from the local daemon to the daemon of another host, over the gossip connection between the two hosts'
+// VIP processes.
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	var m vipclient.Message
 	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&m)
@@ -38,7 +41,8 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, a)
 }
 
-// queryHandler responds to the queries of other hosts. It delivers every topic that it does not handle itself to the daemon.
+// queryHandler returns the handler for queries from other hosts. It passes any topic that it does not handle itself to the local daemon.
+// Its error messages are displayed on the other host, so they say "its daemon" and "there".
 func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 	deliveries := make(chan struct{}, maxDeliveries)
 	return func(topic gossip.Topic, question []byte) ([]byte, error) {

@@ -22,58 +22,62 @@ import (
 	"headgate/vip/speaker"
 )
 
-// drainer drains the connections that are open at a planned move (vip/drain). The new owner forwards them to the old one, from before it
-// announces. The old owner answers them, from before its address goes. If only the old owner's VIP process died, its proxy still runs, and
-// requests in progress get afterCrash to end.
+// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. It uses vip/drain.
+// The old owner keeps the address on its loopback interface, and the new owner forwards packets for which it has no socket.
+// Both steps happen before the address moves. If only the old owner's VIP process has crashed, its nginx gets crashGrace to finish.
+//
+// After several moves, several hosts may have connections. They form a ring, in which each host forwards to the next.
+// If no ring is possible, they form a chain, in which each host forwards to the previous owner.
+// The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 type drainer struct {
-	throttle   func()       // between orders, which may be many
-	flows      *drain.Flows // nil: off
-	keep       time.Duration
+	throttle   func()        // yields the CPU between kernel updates
+	flows      *drain.Flows  // nil if draining is off
+	keep       time.Duration // how long connections are kept after a move
 	log        *slog.Logger
-	configured keptVIPs
-	current    atomic.Pointer[keptVIPs] // with the service addresses
-	regrouped  chan struct{}            // capacity 1: the interfaces of current have changed
-	refused    map[bool]string          // by family, true for IPv6: why draining is not possible here
-	later      chan order               // the orders that run carries out in the background
+	configured keptVIPs                 // the VIPs from headgate.yaml
+	current    atomic.Pointer[keptVIPs] // configured, plus the addresses of Services
+	regrouped  chan struct{}            // signals that the interfaces in current have changed; capacity 1
+	refused    map[bool]string          // why draining is impossible; the key is true for IPv6
+	later      chan order               // updates that run applies in the background
 	host       election.Host
-	at         func(host string) []netip.Addr // the addresses of another host
+	at         func(host string) []netip.Addr // returns the addresses of another host
 
-	// Only the speaker's goroutine uses these. The keys are VIPs.
+	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	holders  map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
-	nextHops map[string]nextHop          // where packets go
-	takes    map[string]uint32           // drain.Ring.Take of the VIPs that another host handed over
+	nextHops map[string]nextHop
+	takes    map[string]uint32 // a random ID for the latest handover to this host
 
 	mu    sync.Mutex      // guards owned
-	owned map[string]bool // by VIP: it is here
+	owned map[string]bool // whether this host owns each VIP
 
-	ordering sync.Mutex     // guards orders, and is held while an order is carried out in the background
-	orders   map[string]int // by VIP: the number of the last one
+	ordering sync.Mutex     // guards lastSequence; held while a queued update is applied
+	orders   map[string]int // sequence number of the newest update for each VIP
 }
 
 // nextHop is where packets without a local connection are forwarded.
 type nextHop struct {
 	to   election.Host
 	ring drain.Ring
-	at   time.Time // when the kernel was updated
+	at   time.Time
 }
 
-// order tells the kernel where to forward packets. A newer one for the same VIP cancels it.
+// forwardUpdate tells the kernel where to forward a VIP's packets. A newer update for the same VIP supersedes it.
 type order struct {
 	vip    string
-	at     []netip.Addr
+	at     []netip.Addr // the addresses of the next host
 	ring   drain.Ring
 	until  time.Time
 	number int
 }
 
-// maxQueued is how many orders may be queued. The speaker's goroutine carries out further ones itself.
+// maxQueued is the capacity of the update queue. If it is full, the speaker's goroutine applies the update itself.
 const maxQueued = 16
 
-// afterCrash is how long connections are forwarded to a host whose VIP process died. Its kernel or Cleanup keeps the address that long. It is
-// short, because we do not know whether anything answers there.
+// crashGrace is how long packets are forwarded to a host whose VIP process has crashed. That host keeps the address for as long.
+// It is short, because nginx may have died there too.
 const afterCrash = 2 * time.Second
 
-// errNoAddress says that the old owner keeps no connections.
+// errNoAddress means that there is no address at which to reach the old owner.
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
 // newDrainer never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
@@ -109,7 +113,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	return k
 }
 
-// try asks the kernel once for each family.
+// checkKernelSupport records, for each IP family in use, whether the kernel supports draining.
 func (k *drainer) try() {
 	for _, ipv6 := range []bool{false, true} {
 		at := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
@@ -123,7 +127,7 @@ func (k *drainer) try() {
 	}
 }
 
-// own are the addresses at which other hosts on the VIPs' networks reach this one.
+// ownAddresses returns the addresses at which other hosts can reach this host on the VIPs' networks.
 func (k *drainer) own() []netip.Addr {
 	if k.flows == nil {
 		return nil
@@ -132,7 +136,7 @@ func (k *drainer) own() []netip.Addr {
 	for _, name := range distinct(k.current.Load().interfaces) {
 		v4, v6, err := k.flows.Own(name, k.current.Load().all)
 		if err != nil {
-			continue // it is not there; its VIPs are not here either
+			continue // A missing interface has no VIPs either.
 		}
 		for _, a := range []netip.Addr{v4, v6} {
 			if a.IsValid() {
@@ -152,8 +156,8 @@ func distinct(names map[string]string) []string {
 	return slices.Compact(list)
 }
 
-// notifyOf handles a transition. It runs in the speaker's goroutine, because the kernel must be ready before the addresses are announced or
-// removed.
+// onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
+// ready before the addresses are announced or removed.
 func (k *drainer) notifyOf(t speaker.Transition) {
 	now := time.Now()
 	k.mu.Lock()
@@ -161,33 +165,34 @@ func (k *drainer) notifyOf(t speaker.Transition) {
 	k.mu.Unlock()
 	delete(k.takes, t.VIP)
 	if t.To == speaker.Active && t.Reason == speaker.HandedOver {
-		k.takes[t.VIP] = rand.Uint32() | 1 //nolint:gosec // any other than before
+		k.takes[t.VIP] = rand.Uint32() | 1 //nolint:gosec // only needs to be new and nonzero
 	}
 	switch {
 	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
-	case t.Reason == speaker.HandedOver && t.From == speaker.Active:
+	case t.Reason == speaker.HandedOver && t.From == speaker.Active: // This host hands the VIP over.
 		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
-		if k.hasRing(t.VIP) { // a chain stays as it is
+		if k.hasRing(t.VIP) { // A chain needs no update on the old owner.
 			k.follow(t.VIP, k.soon)
 		}
-	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP):
+	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP): // This host receives the VIP.
 		k.follow(t.VIP, k.now)
-	case t.Reason == speaker.HandedOver: // a chain: the previous owner forwards in its turn
+	case t.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
 		k.forward(t.VIP, t.Member, drain.Ring{Take: k.takes[t.VIP]}, k.now)
-	case t.Reason == speaker.OwnerCrashed: // older forwarding ends at its own deadline
-		delete(k.nextHops, t.VIP) // that host joins the ring when its speaker is back
+	case t.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
+		delete(k.nextHops, t.VIP) // The crashed host rejoins the ring after its restart.
 		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
-	case t.To == speaker.Active && k.hasRing(t.VIP): // the previous owner has not reported a handover, so no copies
+	case t.To == speaker.Active && k.hasRing(t.VIP): // This host takes the VIP without a handover.
 		k.follow(t.VIP, k.soon)
 	}
 }
 
-// share learns which other hosts may hold connections of a VIP, in the speaker's goroutine.
+// setHolders records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
 func (k *drainer) share(vip string, holders []speaker.Holder) {
 	k.holders[vip] = holders
-	taken := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner }) // a transition follows
+	// If another host is taking over this host's VIP, onTransition is about to update the ring.
+	taken := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
 	if k.flows != nil && k.hasRing(vip) && !taken && k.takesPart(vip) {
 		k.follow(vip, k.soon)
 	}
@@ -212,8 +217,8 @@ func (k *drainer) owns(vip string) bool {
 	return k.owned[vip]
 }
 
-// follow forwards to the next host of the ring. If there is none any more, forwarding ends after a short time, in case the host comes back.
-// Unknown packets are then reset.
+// forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, it keeps forwarding to the last
+// one briefly, in case that host returns. After that, packets of unknown connections get a reset.
 func (k *drainer) follow(vip string, carryOut func(order)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
@@ -222,12 +227,13 @@ func (k *drainer) follow(vip string, carryOut func(order)) {
 	}
 	if last := k.nextHops[vip]; last.to != "" {
 		delete(k.nextHops, vip)
-		last.ring.Copies = false // it may have been the owner, which never reported a handover
+		last.ring.Copies = false // That host may have been the owner, which reported no handover; see canSendCopies.
 		carryOut(order{vip: vip, at: k.at(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keep, afterCrash))})
 	}
 }
 
-// othersKeep reports whether all other hosts of the ring, except the owner, have reported a handover.
+// canSendCopies reports whether copies of packets may be sent around the ring. That requires that all hosts except the owner have
+// reported a handover. Any other host would reset the connection.
 func (k *drainer) othersKeep(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
@@ -238,8 +244,8 @@ func (k *drainer) othersKeep(vip string) bool {
 	return owners == 0 || owners == 1 && !k.owns(vip)
 }
 
-// followCrashed forwards to a crashed owner. That takes 0.5 ms for each family, but 15 ms if earlier forwarding must be rewritten, which is
-// done in the background so that new connections do not wait.
+// forwardToCrashedOwner applies the update immediately if the VIP has no forwarding yet, which takes 0.5 ms per IP family.
+// Replacing existing forwarding takes 15 ms, so that is done in the background, to avoid delaying the failover.
 func (k *drainer) followCrashed(o order) {
 	if k.flows.Forwards(k.addresses(o.vip)) {
 		k.soon(o)
@@ -248,7 +254,7 @@ func (k *drainer) followCrashed(o order) {
 	k.now(o)
 }
 
-// soon queues an order for run, so that neither clients nor another host wait for it.
+// applyAsync queues an update for run, so that it delays neither clients nor other hosts.
 func (k *drainer) soon(o order) {
 	o.number = k.next(o.vip)
 	select {
@@ -258,7 +264,7 @@ func (k *drainer) soon(o order) {
 	}
 }
 
-// now carries an order out before the speaker goes on.
+// applyNow applies an update synchronously, and supersedes any queued update for the VIP.
 func (k *drainer) now(o order) {
 	k.next(o.vip)
 	k.forwardAt(o)
@@ -271,7 +277,8 @@ func (k *drainer) next(vip string) int {
 	return k.orders[vip]
 }
 
-// forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
+// forward makes the kernel forward a VIP's packets to a host. It skips an update that has just been made, because a VIP can consist of
+// a thousand addresses.
 func (k *drainer) forward(vip string, to election.Host, c drain.Ring, carryOut func(order)) {
 	const recent = time.Second
 	next := nextHop{to, c, time.Now()}
@@ -296,14 +303,14 @@ func (k *drainer) forwardAt(o order) {
 	}
 }
 
-// forwardTo tries the addresses of the other host until one is on a network of this one.
+// forwardTo tries each address of the next host, until it finds one on a directly connected network.
 func (k *drainer) forwardTo(vips []netip.Addr, o order) error {
 	err := errNoAddress
 	for _, a := range o.at {
 		if a.Is6() != vips[0].Is6() {
 			continue
 		}
-		if a.IsLinkLocalUnicast() { // an IPv4 one belongs to a host that has no other address there
+		if a.IsLinkLocalUnicast() { // It can be IPv4 too, if the host has no other address on that link.
 			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
 		}
 		if err = k.flows.Pass(vips, a, o.ring, o.until); err == nil {
@@ -334,7 +341,7 @@ func (k *drainer) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// catchUp carries out a queued order, unless a newer one has cancelled it.
+// applyQueued applies a queued update, unless a newer update has superseded it.
 func (k *drainer) catchUp(o order) {
 	k.ordering.Lock()
 	defer k.ordering.Unlock()
@@ -343,7 +350,7 @@ func (k *drainer) catchUp(o order) {
 	}
 }
 
-// close leaves the kernel as it is. Draining ends at its deadlines.
+// close releases resources, but leaves the kernel's state in place. Draining continues until its deadlines.
 func (k *drainer) close() {
 	if k.flows != nil {
 		k.flows.Close()
@@ -364,7 +371,7 @@ func (k *drainer) status() []vipclient.Flow {
 		}
 	}
 	for _, f := range k.flows.Status() {
-		// In a ring every host forwards, and the owner may still have the VIP on its loopback. Show only the role that matters to connections.
+		// In a ring, a host can have both roles at once. Show only "forwarding" for the owner, and only the other role for a former owner.
 		if owned[f.VIP] != (f.Role == drain.Forwarding) {
 			continue
 		}
@@ -377,7 +384,7 @@ func (k *drainer) status() []vipclient.Flow {
 	return list
 }
 
-// kept returns the deadlines of the VIPs that the previous run handed over.
+// drainDeadlines returns when draining ends for each VIP that this host has handed over, possibly before a restart.
 func (k *drainer) kept() map[string]time.Time {
 	list := map[string]time.Time{}
 	if k.flows == nil {
@@ -393,7 +400,7 @@ func (k *drainer) kept() map[string]time.Time {
 	return list
 }
 
-// lasts is how long this host stays in the ring after a planned move; 0 if it does not join.
+// drainDuration returns how long this host stays in the ring after a planned move, or 0 if it cannot drain.
 func (k *drainer) lasts() time.Duration {
 	if k.flows == nil || len(k.refused) > 0 {
 		return 0
@@ -401,7 +408,7 @@ func (k *drainer) lasts() time.Duration {
 	return k.keep
 }
 
-// keepCrashed lets the proxy finish the requests in progress after the VIP process died. It must run before the addresses are removed.
+// drainAfterCrash lets nginx finish its current requests after the VIP process has died. It must run before the addresses are removed.
 func keepCrashed(c config.Config, log *slog.Logger) error {
 	p := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
@@ -414,7 +421,7 @@ func keepCrashed(c config.Config, log *slog.Logger) error {
 	defer set.Close()
 	held, err := set.Held()
 	if err != nil || len(held) == 0 {
-		return err //nolint:wrapcheck // it says what it was about
+		return err //nolint:wrapcheck // the error has context
 	}
 	f, err := drain.New(drain.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
 	if err != nil {
@@ -425,5 +432,5 @@ func keepCrashed(c config.Config, log *slog.Logger) error {
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), afterCrash))) //nolint:wrapcheck // likewise
+	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), afterCrash))) //nolint:wrapcheck // the error has context
 }

@@ -11,14 +11,16 @@ import (
 	"headgate/vip/speaker"
 )
 
-// keptVIPs are the addresses whose connections a keeper keeps. They are never changed once they are in use.
+// drainableVIPs lists the virtual IPs (VIPs) whose open connections the drainer keeps alive when they move to another host.
+// It is immutable once it has been published.
 type keptVIPs struct {
-	vips       map[string][]netip.Addr // by VIP
-	interfaces map[string]string       // by VIP
-	all        []netip.Addr            // all shared addresses, drained or not
+	vips       map[string][]netip.Addr // addresses by VIP name
+	interfaces map[string]string       // network interface by VIP name
+	all        []netip.Addr            // all shared addresses, including those that are not drained
 }
 
-// setGroups adds those service addresses to the configured VIPs on which a process serves TCP.
+// setGroups rebuilds the list from the configured VIPs and the given groups of Service addresses.
+// A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
 func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
 	local := map[netip.Addr]bool{}
 	for key, s := range services {
@@ -42,12 +44,12 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 
 func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
 
-// keeping returns those of the addresses whose connections this host drains.
+// filterDraining returns the given addresses that this host is currently draining.
 func (k *drainer) keeping(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() })
 }
 
-// expire takes addresses that are no longer ours off the loopback.
+// stopDraining ends the draining of the addresses immediately, and removes them from the loopback interface.
 func (k *drainer) expire(gone []netip.Addr) error {
 	if k.flows == nil || len(gone) == 0 {
 		return nil

@@ -10,12 +10,14 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// ErrStartOver ends a Run without VIPs once the configuration has some. Such a process has nothing to hand over, and its routes and rules stay
-// in the kernel. The caller makes a new Process.
+// ErrStartOver is returned by Run if the process was started without virtual IPs, and the configuration now has some.
+// The caller must then create a new Process. That does not disturb traffic: there are no addresses to hand over, and the IP routes and
+// forwarding rules stay in the kernel.
 var ErrStartOver = errors.New("the configuration has addresses to share now")
 
-// serveStartOver is called by the daemon when it has been given the first pool.
+// serveStartOver handles the request that the daemon sends when the first address pool has been configured.
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
+	// A process that already manages virtual IPs has a speaker.
 	if next, err := p.Reread(); p.speaker != nil || err != nil || !next.SharesAddresses() {
 		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
 		return

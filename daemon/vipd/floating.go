@@ -16,22 +16,25 @@ import (
 	"headgate/vip/speaker"
 )
 
-// hookWord is in the gossip metadata of a host that has a vip.hook. Hosts without it are not asked about their hook.
+// hookWord appears in the gossip metadata of a host that has a vip.hook. Other hosts are not asked for the state of their hook.
 const hookWord = "hook"
 
-// acceptFor is how long a host accepts traffic for a VIP after it has last seen that the owner's hook is pending.
+// acceptDuration is how long a former owner keeps accepting a VIP's traffic after it last saw that the new owner's hook was pending.
 const acceptFor = 20 * time.Second
 
-// floatingIPs connects vip/floating to the program of vip.hook, the speaker, gossip and the kernel. It implements floating.Group.
+// floatingIPs supports hosting providers at which a virtual IP (VIP) is moved by an API call. The administrator's program vip.hook
+// makes that call on the new owner. This type connects the logic in vip/floating to that program, to the other hosts and to the
+// kernel.
+// It implements floating.Group.
 type floatingIPs struct {
 	process   *Process
-	addresses map[string][]netip.Addr // by VIP; never changed
+	addresses map[string][]netip.Addr // by VIP name; immutable
 	timeout   time.Duration
-	assigner  *floating.Assigner
-	watcher   *floating.Watcher
+	assigner  *floating.Assigner // runs the hook for this host's VIPs
+	watcher   *floating.Watcher  // tracks the hooks of other hosts
 }
 
-// openFloatingIPs leaves p.floating nil if there is no hook.
+// openFloatingIPs sets p.floating if vip.hook is configured.
 func (p *Process) openFloatingIPs() {
 	if len(p.config.VIP.Hook) == 0 {
 		return
@@ -43,6 +46,7 @@ func (p *Process) openFloatingIPs() {
 	}
 	f.assigner = floating.NewAssigner(p.host, names, f.runHook, p.log.With("component", "hook"))
 	f.watcher = floating.NewWatcher(f)
+	// Do not probe these addresses for conflicts, because the provider's router may answer ARP for any address.
 	p.wire.unprobed = p.flows.configured.all
 	p.floating = f
 }
@@ -73,7 +77,7 @@ func runHook(ctx context.Context, argv []string, timeout time.Duration) error {
 	return err
 }
 
-// observe is called for each transition, from the speaker's goroutine.
+// onTransition is called when this host gains or loses a VIP, from the goroutine that moves the VIPs.
 func (f *floatingIPs) observe(t speaker.Transition) {
 	if t.To == speaker.Active {
 		f.assigner.Take(t.VIP)
@@ -110,7 +114,7 @@ func (f *floatingIPs) Ask(ctx context.Context, host string) ([]floating.Assignme
 	return list, nil
 }
 
-// answerFloating responds to Ask of another host.
+// handleFloatingQuery tells another host the state of this host's hooks.
 func (p *Process) answerFloating() ([]byte, error) {
 	if p.floating == nil {
 		return nil, errors.New("it has no vip.hook")
@@ -118,7 +122,7 @@ func (p *Process) answerFloating() ([]byte, error) {
 	return json.Marshal(p.floating.assigner.Assignments())
 }
 
-// Accept implements floating.Group. The addresses stay on the loopback interface, as they do for open connections after a planned move.
+// Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
 	kernel := f.process.flows.flows
 	addresses := f.addresses[vip]
@@ -141,13 +145,13 @@ func (f *floatingIPs) status() *vipclient.Hook {
 	}
 }
 
-// finishDrain waits for the hooks of the new owners, and returns what the administrator should know about them. If a hook does not succeed
-// in time, it undoes the drain. before is the status from before the drain.
+// finishDrain waits for the hooks of the new owners after this host has given up its VIPs, and returns notes for the administrator.
+// If a hook does not succeed in time, it undoes the drain. before is the status from before the drain.
 func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) (notes string, err error) {
 	if f == nil {
 		return "", nil
 	}
-	ctx = context.WithoutCancel(ctx) // its deadline was for the move
+	ctx = context.WithoutCancel(ctx) // The caller's deadline only covered the move itself.
 	waiting, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	var reasons, pending []string

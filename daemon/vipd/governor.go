@@ -16,22 +16,25 @@ import (
 )
 
 const (
-	// burst is the CPU time after which the governor looks at the process. The kernel checks it once a tick.
+	// cpuBurst is the amount of CPU time after which the governor checks the process. The kernel tests it once per scheduler tick.
 	burst = 2 * time.Millisecond
-	// demotion is how long a busy process then runs at normal priority. No heartbeat is delayed by more.
+	// demotionTime is how long a busy process runs at normal priority. It also bounds the delay that this causes for heartbeats.
 	demotion = 8 * time.Millisecond
 )
 
-// scheduling keeps the governor from promoting a thread that has left the real-time scheduler to start a program.
+// schedulingMu keeps the governor from restoring real-time priority to a thread that has dropped it in order to start a program.
 var scheduling sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
 
-// govern bounds how long a real-time process keeps others off the CPUs, because the garbage collector and libraries never pause. A thread of
-// higher priority sleeps on the process's CPU clock, which costs nothing while the process is idle.
+// runGovernor keeps this real-time process from starving other processes, such as nginx. The process needs real-time priority to send
+// heartbeats on time, but the garbage collector and libraries never yield the CPU.
+//
+// The governor is a thread with an even higher priority. It sleeps on the process's CPU clock, which costs nothing while the process
+// is idle. After a burst of CPU use, it briefly demotes the other threads to normal priority.
 func govern(ctx context.Context) error {
 	thread := make(chan int, 1)
 	ended := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // not unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // Never unlock, so that the modified thread exits with the goroutine.
 		thread <- unix.Gettid()
 		usual, err := becomeGovernor()
 		for err == nil && ctx.Err() == nil {
@@ -46,13 +49,13 @@ func govern(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { //nolint:forbidigo // again, in case it was not asleep yet
-		_ = unix.Tgkill(os.Getpid(), id, unix.SIGWINCH) // ends its sleep; Go ignores the signal
+	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { //nolint:forbidigo // retry if it was not asleep yet
+		_ = unix.Tgkill(os.Getpid(), id, unix.SIGWINCH) // Interrupt the governor's sleep. Go ignores this signal.
 	}
 	return <-ended
 }
 
-// govern runs the governor of a real-time process.
+// govern runs the governor. It does nothing if the process has no real-time priority, in which case p.throttle is nil.
 func (p *Process) govern(ctx context.Context) error {
 	if p.throttle == nil {
 		return nil
@@ -63,7 +66,7 @@ func (p *Process) govern(ctx context.Context) error {
 	return nil
 }
 
-// becomeGovernor raises the calling thread above the others, and returns their scheduler.
+// becomeGovernor raises the calling thread's priority above the other threads, and returns their scheduling attributes.
 func becomeGovernor() (*unix.SchedAttr, error) {
 	usual, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
@@ -81,7 +84,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	return usual, nil
 }
 
-// awaitBurst waits until the process has used more CPU time, and reports whether it took over half a core for that.
+// awaitBurst sleeps until the process has used another cpuBurst, and reports whether it used more than half a core meanwhile.
 func awaitBurst() bool {
 	begin, usedBefore := processClock()
 	t := unix.NsecToTimespec(int64(burst))
@@ -92,6 +95,7 @@ func awaitBurst() bool {
 	return 2*(used-usedBefore) > end-begin
 }
 
+// demote runs all real-time threads at normal priority for demotionTime.
 func demote(usual *unix.SchedAttr) {
 	scheduling.Lock()
 	defer scheduling.Unlock()
@@ -107,7 +111,8 @@ func demote(usual *unix.SchedAttr) {
 	}
 }
 
-// demoteFor cannot be interrupted by Go's scheduler: it only makes raw system calls, and has no stack check.
+// demoteFor lowers the threads' priority, sleeps, and restores it. Go's scheduler cannot interrupt it, because it only makes raw
+// system calls and has no stack check.
 //
 //go:nosplit
 //go:norace
@@ -125,8 +130,9 @@ func schedule(threads []int, attr *unix.SchedAttr) {
 	}
 }
 
+// threadsWithScheduling returns the IDs of this process's threads that have the given policy and priority.
 func threadsUnder(want *unix.SchedAttr) []int {
-	all, _ := process.Host.Self().Threads() // none are changed then
+	all, _ := process.Host.Self().Threads() // On an error, no thread is changed.
 	var some []int
 	for _, id := range all {
 		if have, err := unix.SchedGetAttr(id, 0); err == nil && have.Policy == want.Policy && have.Priority == want.Priority {

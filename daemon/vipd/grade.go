@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// daemonGrace is how long the daemon may be absent, as during a restart, before the host counts as stale.
+	// daemonGrace is how long the daemon may be unreachable, for example during a restart, before the host's routes count as outdated.
 	daemonGrace = 8 * time.Second
 	// restartGrace is how long a restarted daemon may need for its first sync. The host keeps its previous grade meanwhile.
 	restartGrace = time.Minute
@@ -22,17 +22,19 @@ const (
 	slowRetry  = time.Second
 )
 
-// grader follows the daemon's reports, and gives the speaker the health grade of this host.
+// grader long-polls the daemon for this host's health level ("grade"). It passes the grade to the speaker, the state machine that
+// moves virtual IPs to the healthiest host.
 type grader struct {
+	// await returns the daemon's report once it differs from known, or after a timeout. set passes a report to the speaker.
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
 	set   func(ctx context.Context, r admin.GradeReport)
 
-	mu      sync.Mutex        // guards the rest, and orders the calls of set
-	report  admin.GradeReport // what counts of the daemon's reports
-	network string            // why most nodes cannot be reached; see setNetwork
+	mu      sync.Mutex        // guards the fields below, and serializes the calls of set
+	report  admin.GradeReport // the report that is currently in effect
+	network string            // why most Kubernetes nodes are unreachable, or ""
 }
 
-// firstGrade is that of a host whose daemon has not answered yet.
+// initialGrade returns the grade that applies until the daemon has responded.
 func firstGrade() grade.Assessment { return grade.Healthy().With(grade.NoDaemon, "") }
 
 func (p *Process) newGrader() *grader {
@@ -47,7 +49,8 @@ func (p *Process) newGrader() *grader {
 	}
 }
 
-// setNetwork takes the one fact that the daemon also sends with the routes to pods. Daemons of older releases send no other.
+// setNetwork records why most nodes are unreachable. The daemon also sends this fact together with the IP routes to pods.
+// For daemons of older releases, it is the only health information.
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -72,7 +75,7 @@ func (g *grader) publish(ctx context.Context) {
 	g.set(ctx, r)
 }
 
-// run asks the daemon again and again, until ctx ends.
+// run polls the daemon until ctx ends.
 func (g *grader) run(ctx context.Context) error {
 	var history daemonHistory
 	history.absentSince = time.Now()
@@ -80,7 +83,7 @@ func (g *grader) run(ctx context.Context) error {
 		asked := time.Now()
 		known := history.last
 		if !history.absentSince.IsZero() {
-			known = admin.GradeReport{} // so that a daemon that is back responds at once
+			known = admin.GradeReport{} // An empty report makes a restarted daemon respond immediately.
 		}
 		report, err := g.await(ctx, known)
 		now := time.Now()
@@ -89,14 +92,15 @@ func (g *grader) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 		case err == nil:
 			g.setReport(ctx, history.answered(now, report))
-			if report.Equal(known) && now.Sub(asked) < slowRetry { // the daemon is stopping, or of an older release
+			// Avoid a busy loop if the daemon returns without waiting, because it is stopping or is of an older release.
+			if report.Equal(known) && now.Sub(asked) < slowRetry {
 				pause = slowRetry
 			}
 		case history.failed(asked, now):
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
 				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
-				lost.Serves.Flags &^= servedstate.Changing // the proxy keeps serving that state
+				lost.Serves.Flags &^= servedstate.Changing // Without the daemon, nginx's routes no longer change.
 				g.setReport(ctx, lost)
 			}
 		default:
@@ -112,15 +116,16 @@ func (g *grader) run(ctx context.Context) error {
 	return nil
 }
 
-// daemonHistory hides a restart of the daemon from the speaker.
+// daemonHistory smooths over a restart of the daemon, so that it does not lower the grade and move the virtual IPs.
 type daemonHistory struct {
-	last        admin.GradeReport // empty if the daemon has never answered
+	last        admin.GradeReport // empty if the daemon has never responded
 	synced      admin.GradeReport // the last report of a daemon that had completed a sync
-	syncedAt    time.Time         // zero if that report no longer counts
-	absentSince time.Time         // zero while the daemon answers
+	syncedAt    time.Time         // zero if synced has expired
+	absentSince time.Time         // zero while the daemon responds
 }
 
-// answered returns the report that counts.
+// recordResponse returns the report to use. While a restarted daemon is still starting, and can read its cluster, that is the report
+// from before the restart, for up to restartGrace.
 func (h *daemonHistory) answered(now time.Time, r admin.GradeReport) admin.GradeReport {
 	h.last = r
 	h.absentSince = time.Time{}
@@ -136,11 +141,11 @@ func (h *daemonHistory) answered(now time.Time, r admin.GradeReport) admin.Grade
 	return r
 }
 
-// failed notes a request without a response, and reports whether the daemon has been absent for too long.
+// recordFailure records a failed request, and reports whether the daemon has been unreachable for longer than daemonGrace.
 func (h *daemonHistory) failed(asked, now time.Time) bool {
 	if h.absentSince.IsZero() {
 		h.absentSince = now
-		if now.Sub(asked) > 2*admin.GradeWait { // it hangs
+		if now.Sub(asked) > 2*admin.GradeWait { // The daemon hung, so count from the start of the request.
 			h.absentSince = asked
 		}
 	}

@@ -19,9 +19,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// daemonTimeout is below the deadline of the host that asks.
+// daemonTimeout limits a request to the local daemon. It is shorter than the timeout of the remote host that is waiting for the result.
 const daemonTimeout = time.Second
 
+// serveHolder relays a request from the local daemon to the daemon of the host that currently holds a virtual IP (VIP).
+// The daemon uses it to check that the holder serves a Gateway. If this host is the holder, the response only contains its name.
 func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	var q vipclient.HolderQuestion
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&q); err != nil {
@@ -43,7 +45,8 @@ func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, a)
 }
 
-// holderOf returns "" for nobody. This host counts only once it answers for the address.
+// holderOf returns the name of the host that owns the VIP, or "". It only returns this host if the address really works here: it is
+// active, no other device uses it, and it has a BGP session if it needs one.
 func (p *Process) holderOf(vip netip.Addr) string {
 	if p.speaker == nil {
 		return ""
@@ -61,7 +64,7 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	return string(v.Owner)
 }
 
-// answerAsHolder passes the question of another host to this host's daemon.
+// handleHolderQuery is the remote side of serveHolder. It passes the request to the local daemon, if this host holds the VIP.
 func (p *Process) answerAsHolder(ctx context.Context, text []byte) ([]byte, error) {
 	var q vipclient.HolderQuestion
 	if json.Unmarshal(text, &q) != nil || p.holderOf(q.VIP) != p.host {

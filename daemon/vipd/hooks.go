@@ -18,16 +18,17 @@ import (
 	"headgate/vip/speaker"
 )
 
-// hooks runs the administrator's program at each change of state, one at a time and in their order, without a shell.
+// hooks runs the administrator's program vip.notify whenever a virtual IP changes its state, like keepalived's notify scripts.
+// The calls run in order, one at a time, and without a shell.
 type hooks struct {
-	argv  []string // empty: none
+	argv  []string // empty if no program is configured
 	log   *slog.Logger
 	queue chan speaker.Transition
-	grace time.Duration // for all that still waits when the process stops
+	grace time.Duration // total time for the queued calls when the process stops
 }
 
 const (
-	// maxWaiting bounds the changes that wait for a slow program; beyond it the newest are lost and reported.
+	// maxWaiting is the capacity of the queue. If a slow program fills it, new changes are dropped with a warning.
 	maxWaiting = 256
 	hookLimit  = 30 * time.Second
 	// stopGrace is well below the TimeoutStopSec= of headgate-vip.service: a program that hangs must not make a stop fail.
@@ -35,11 +36,11 @@ const (
 )
 
 func newHooks(argv []string, log *slog.Logger) *hooks {
-	// The queue is long, because the speaker must not wait, and a burst must not lose changes.
+	// The queue is long, because failover must never wait for the program, and a burst must not lose changes.
 	return &hooks{argv: argv, log: log, queue: make(chan speaker.Transition, maxWaiting), grace: stopGrace}
 }
 
-// notifyOf queues a transition; it never blocks.
+// enqueue queues a state change. It never blocks.
 func (h *hooks) notifyOf(t speaker.Transition) {
 	if len(h.argv) == 0 || hookState(t) == "" {
 		return
@@ -51,7 +52,7 @@ func (h *hooks) notifyOf(t speaker.Transition) {
 	}
 }
 
-// hookState is keepalived's word for the state (keepalived.conf(5), notify).
+// hookState returns keepalived's name for the new state (see notify in keepalived.conf(5)), or "" if the change is not reported.
 func hookState(t speaker.Transition) string {
 	switch {
 	case t.To == speaker.Active:
@@ -66,7 +67,7 @@ func hookState(t speaker.Transition) string {
 	return ""
 }
 
-// run runs what is queued until ctx ends, and then what still waits, but no longer than grace.
+// run processes the queue until ctx ends. It then finishes the remaining calls, for at most h.grace.
 func (h *hooks) run(ctx context.Context) error {
 	limited, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -79,6 +80,7 @@ func (h *hooks) run(ctx context.Context) error {
 	})
 	defer stop()
 	for {
+		// Check the queue first, so that it is emptied even after ctx has ended.
 		select {
 		case t := <-h.queue:
 			h.call(limited, t)
@@ -116,10 +118,10 @@ func runProgram(ctx context.Context, argv []string) (tail, error) {
 	var output tail
 	cmd.Stdout = &output
 	cmd.Stderr = &output
-	started := make(chan error, 1) // the goroutine must not wait
+	started := make(chan error, 1)
 	go func() {
-		// A child inherits the scheduler of the thread that forks: a hook must not run under SCHED_RR. The thread is not
-		// unlocked, so that it ends with the goroutine.
+		// A child inherits the scheduling policy of the thread that forks it, and the program must not get this process's real-time
+		// priority. So change the policy of a dedicated thread. It is never unlocked, so that it exits with the goroutine.
 		runtime.LockOSThread()
 		started <- startNormally(cmd)
 	}()
@@ -140,7 +142,7 @@ func startNormally(cmd *exec.Cmd) error {
 	return cmd.Start()
 }
 
-// tail keeps the last bytes of what a program says.
+// outputTail is a writer that keeps the last tailBytes of a program's output.
 type tail []byte
 
 const tailBytes = 500

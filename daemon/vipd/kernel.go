@@ -16,18 +16,21 @@ import (
 	"headgate/vip/speaker"
 )
 
-// kernel implements speaker.Kernel with vip/addr. It also keeps a file that tells Cleanup to leave the addresses while no other host could
-// take them.
+// kernel implements speaker.Kernel: it adds virtual IPs (VIPs) to the host's network interfaces, and removes them.
+// While no other host could take over, it also maintains a marker file that tells Cleanup to leave the addresses in place.
+//
+// An interface is "mute" if replies from its IPv4 VIPs cannot reach the clients. That happens if a VIP is a /32, and the host has no
+// address of its own in that network.
 type kernel struct {
 	addresses *addr.Set
-	keep      string
-	lasting   time.Duration
+	keep      string        // path of the marker file
+	lasting   time.Duration // the address lifetime that means that no other host could take over
 	log       *slog.Logger
 	kept      bool
-	ipv4      map[string]bool       // interfaces with VIPs of IPv4
-	bare      map[string]netip.Addr // interface → an IPv4 VIP on it that has no prefix
-	mute      map[string]string     // by interface in bare: the reason that was logged last
-	silence   map[string]silence    // by interface in bare
+	ipv4      map[string]bool       // the interfaces that have IPv4 VIPs
+	bare      map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
+	mute      map[string]string     // the most recently logged reason, by interface
+	silence   map[string]silence    // by interface
 	recheck   *time.Timer           // checks the mute interfaces again
 }
 
@@ -52,7 +55,7 @@ func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *sl
 	return k
 }
 
-// hold prepares the interfaces for VIPs of IPv4.
+// prepareInterfaces prepares the interfaces that will have IPv4 VIPs.
 func (k *kernel) hold() {
 	for name := range k.ipv4 {
 		if err := k.addresses.Hold(name); err != nil {
@@ -74,8 +77,8 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 	return nil
 }
 
-// mark creates the file while the addresses have the long lifetime, and removes it otherwise. A failure must not keep an address from being
-// added.
+// updateMarker creates the marker file if the addresses have the long lifetime, and removes it otherwise.
+// It only logs a failure, because the addresses must be added regardless.
 func (k *kernel) mark(lifetime time.Duration) {
 	keep := lifetime >= k.lasting
 	if keep == k.kept {
@@ -83,7 +86,7 @@ func (k *kernel) mark(lifetime time.Duration) {
 	}
 	var err error
 	if keep {
-		err = os.WriteFile(k.keep, nil, 0o640) //nolint:gosec // it says nothing
+		err = os.WriteFile(k.keep, nil, 0o640) //nolint:gosec // the file is empty
 	} else {
 		err = statefile.Remove(k.keep)
 	}
@@ -120,10 +123,10 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	return link, nil
 }
 
-// recheck is the time until a mute interface is checked again. No kernel event reports that it got an address.
+// muteRecheckInterval is how often a mute interface is polled, because no event reports that it has received an address.
 const recheck = time.Second
 
-// muted says why clients of the IPv4 VIPs on an interface would get no answer from this host, and how to help it; "" when they would.
+// muteReason returns why the interface is mute and how to fix that, or "" if it works. It logs each change.
 func (k *kernel) muted(name string, vip netip.Addr) string {
 	why, err := k.addresses.Mute(name, vip)
 	if err != nil {
@@ -150,8 +153,9 @@ func (k *kernel) muted(name string, vip netip.Addr) string {
 	return why
 }
 
-// Cleanup removes the VIPs after the VIP process died, for ExecStopPost, and says what it did. The proxy can still finish the requests in
-// progress. If no other host could take the VIPs, they stay until the next start adopts them, or they expire.
+// Cleanup removes the VIPs after the VIP process has died, and returns a description of what it did. systemd runs it as ExecStopPost.
+// nginx can still finish its current requests. If no other host could take over, the VIPs stay until they expire or the next process
+// adopts them.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	p := vipclient.PathsOf(c)
 	lock, err := claim(p)

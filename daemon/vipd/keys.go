@@ -8,15 +8,16 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// keys brings the secrets of gossip to the detectors.
+// keys holds the shared secrets of the group of gateway hosts, and derives a separate key from them for each purpose.
+// It keeps the heartbeat detector's keys up to date when the secrets are rotated.
 type keys struct {
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	secrets  []gossip.Secret
 	detector *heartbeat.Detector
 	log      *slog.Logger
 }
 
-// heartbeatLabel derives the detectors' key from the secret.
+// heartbeatLabel is the key derivation label for heartbeats.
 const heartbeatLabel = "heartbeat"
 
 func (k *keys) set(secrets []gossip.Secret) {
@@ -43,6 +44,7 @@ func (k *keys) pass() {
 	}
 }
 
+// forLabel returns one derived key for each current secret.
 func (k *keys) labelled(label string) [][]byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()

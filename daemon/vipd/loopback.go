@@ -18,21 +18,21 @@ import (
 	"headgate/vip/addr"
 )
 
-// loopback keeps the addresses of BGP on the loopback interface, whether or not this host announces them. So a packet is served whenever it
-// arrives, and connections go on after a withdrawal and during a restart.
+// loopback keeps all virtual IPs that use BGP on the loopback interface, whether or not this host currently announces them.
+// So the host accepts any packet that a router sends to it, and connections survive a route withdrawal or a restart of this process.
 type loopback struct {
 	config   addr.Config
 	lifetime time.Duration
-	changed  func()                                // called when refusals has changed
-	refusals atomic.Pointer[map[netip.Addr]string] // by address: why the kernel does not have it; never nil
-	opened   chan struct{}                         // closed once set is there
+	changed  func()                                // called when failures has changed
+	refusals atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
+	opened   chan struct{}                         // closed once set has been created
 
-	mu     sync.Mutex // guards the rest
-	set    *addr.Set  // nil on a host that has never had such an address
+	mu     sync.Mutex // guards the fields below
+	set    *addr.Set  // nil until the host needs its first address
 	wanted []netip.Addr
 }
 
-// loopbackRefresh is the time between two refreshes of the lifetimes, and between two attempts after a failure.
+// loopbackRefresh is how often the addresses' lifetimes are renewed, and failures are retried.
 const loopbackRefresh = 5 * time.Second
 
 func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, rest, changed func()) *loopback {
@@ -41,13 +41,13 @@ func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, res
 	return l
 }
 
-// existed reports whether an earlier run since the boot has had such addresses, if it is called before hold.
+// existed reports whether an earlier process has added such addresses since the last boot. Call it before setAddresses.
 func (l *loopback) existed() bool {
 	_, err := os.Stat(l.config.StateFile)
 	return err == nil
 }
 
-// hold replaces the addresses.
+// setAddresses replaces the list of addresses.
 func (l *loopback) hold(addresses []netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,6 +61,7 @@ func (l *loopback) refresh() {
 	l.apply()
 }
 
+// applyLocked updates the kernel, and publishes which addresses could not be added. The caller must hold l.mu.
 func (l *loopback) apply() {
 	if l.set == nil && len(l.wanted) == 0 && !l.existed() {
 		return
@@ -77,6 +78,7 @@ func (l *loopback) apply() {
 	if maps.Equal(refusals, *l.refusals.Swap(&refusals)) {
 		return
 	}
+	// All failures have the same message, so log only one.
 	for _, why := range refusals {
 		l.config.Log.Error("addresses cannot be announced", "count", len(refusals), "err", why)
 		break
@@ -84,7 +86,8 @@ func (l *loopback) apply() {
 	l.changed()
 }
 
-// put applies the addresses. With an error, it returns those that the kernel has.
+// addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have.
+// It skips IPv4 addresses if the host would answer ARP for them.
 func (l *loopback) put() (held []addr.Address, err error) {
 	if l.set == nil {
 		if l.set, err = addr.New(l.config); err != nil {
@@ -103,12 +106,12 @@ func (l *loopback) put() (held []addr.Address, err error) {
 		}
 	}
 	if err = errors.Join(answers, l.set.Apply(list)); err != nil {
-		held, _ = l.set.Held() // what cannot be read counts as missing
+		held, _ = l.set.Held() // If this fails too, all addresses count as missing.
 	}
 	return held, err
 }
 
-// hideFromARP keeps all interfaces from answering ARP for the addresses of the loopback, as Linux would by default. NDP needs no setting.
+// hideFromARP stops the other interfaces from answering ARP for loopback addresses, which Linux does by default. IPv6 needs no setting.
 func hideFromARP() error {
 	settings, err := addr.Sysctls("all")
 	for _, s := range settings {

@@ -10,16 +10,16 @@ import (
 	"headgate/internal/statefile"
 )
 
-// maxHistory bounds the file. The addresses that were added first are dropped.
+// maxHistory limits the number of stored addresses. The oldest are dropped first.
 const maxHistory = 256
 
-// memberHistory stores the gossip addresses of all hosts that have ever been members. With it, doctor can tell a member that has failed
-// from one that has not been set up yet.
+// memberHistory stores the gossip addresses of all hosts that have ever joined this host's failover group.
+// `headgate doctor` uses it to distinguish a host that has failed from a host that has not been set up yet.
 type memberHistory struct {
 	path      string
 	log       *slog.Logger
 	members   func() []gossip.Member
-	changed   chan struct{} // capacity 1: members may return other hosts
+	changed   chan struct{} // signals that the members may have changed; capacity 1
 	addresses []netip.AddrPort
 }
 
@@ -31,7 +31,7 @@ func loadMemberHistory(path string, members func() []gossip.Member, log *slog.Lo
 	return &memberHistory{path: path, log: log, members: members, changed: make(chan struct{}, 1), addresses: addresses}
 }
 
-// run writes the file in a goroutine of its own, so that a slow disk cannot delay a failover.
+// run records new members until ctx ends. It has its own goroutine, so that a slow disk cannot delay a failover.
 func (h *memberHistory) run(ctx context.Context) error {
 	for {
 		select {

@@ -20,17 +20,18 @@ import (
 	"headgate/vip/speaker"
 )
 
-// members passes the hosts that gossip knows to the detectors, and the detectors' events to the speaker.
+// members connects the three layers that track the other gateway hosts. Gossip discovers them, the heartbeat detector notices when
+// they fail, and the speaker moves the virtual IPs (VIPs) accordingly. members also publishes this host's gossip metadata.
 type members struct {
 	gossip    *gossip.Gossip
 	detector  *heartbeat.Detector
-	port      uint16
-	events    chan<- speaker.MemberEvent
-	own       func() []netip.Addr // this host's addresses on the VIPs' networks
+	port      uint16                     // for heartbeats
+	events    chan<- speaker.MemberEvent // to the speaker
+	own       func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log       *slog.Logger
 	regrouped <-chan struct{} // signals that own may have changed
-	direct    *dsr.Keeper     // set before run
-	reworded  chan struct{}   // capacity 1: signals that the word of direct has changed
+	direct    *dsr.Keeper     // direct server return; must be set before run
+	reworded  chan struct{}   // signals that the metadata of direct has changed; capacity 1
 	published string          // the metadata that was last published
 
 	floating *floatingIPs // nil without vip.hook
@@ -40,25 +41,25 @@ type members struct {
 	known map[string]member
 }
 
-// member is a host that gossip reported once. One that it no longer reports is still watched: gossip may be blocked while
-// the heartbeats are not.
+// member is a host that gossip has reported at some time. It stays monitored after gossip has lost it, because gossip may be blocked
+// while heartbeats still get through.
 type member struct {
 	gossip  netip.AddrPort
-	address netip.AddrPort // of its detector
-	own     []netip.Addr   // on the VIPs' networks
-	gone    time.Time      // since when gossip does not know it; zero: it does
+	address netip.AddrPort // where its heartbeat detector listens
+	own     []netip.Addr   // its addresses on the VIPs' networks
+	gone    time.Time      // when gossip lost the host, or zero
 
 	lacksHook bool // its metadata says that it has no vip.hook
 }
 
-// forgetAfter is how long a host that gossip lost and that the detectors do not hear is remembered.
+// forgetAfter is how long a host is remembered after gossip has lost it. A host that still sends heartbeats is never forgotten.
 const forgetAfter = 10 * time.Minute
 
-// portMeta begins the metadata, which has the detector's port and the addresses for connection draining:
-// "vip=7947 policies 192.0.2.1 fe80::1". Hosts skip the words that they do not know.
+// metadataPrefix begins a host's gossip metadata. It is followed by the heartbeat port, feature flags, and the addresses for
+// connection draining, as in "vip=7947 policies 192.0.2.1 fe80::1". Hosts ignore words that they do not know.
 const portMeta = "vip="
 
-// metaEvery is how often the own addresses are looked at.
+// metadataInterval is how often this host checks whether its addresses have changed.
 const metaEvery = 10 * time.Second
 
 // notifyOf publishes this host's metadata if it has changed.
@@ -85,10 +86,10 @@ func (m *members) notifyOf() {
 	m.published = text
 }
 
-// reword has the metadata published again. It does not block.
+// requestPublish asks run to publish the metadata again. It does not block.
 func (m *members) reword() { wakeup.Send(m.reworded) }
 
-// memberOf parses a host's metadata. Its detector listens on its gossip address.
+// parseMember parses a host's metadata. Heartbeats use the same IP address as gossip.
 func memberOf(g gossip.Member, standard uint16) member {
 	m := member{gossip: g.Address, address: netip.AddrPortFrom(g.Address.Addr(), standard)}
 	text, found := strings.CutPrefix(string(g.Meta), portMeta)
@@ -115,13 +116,13 @@ func (m *members) find(host string) member {
 	return m.known[host]
 }
 
-// addresses are those at which a host takes forwarded connections; nil if it reported none.
+// addresses returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
 func (m *members) addresses(host string) []netip.Addr { return m.find(host).own }
 
-// address is the one that a host uses for gossip; zero for an unknown host.
+// address returns a host's gossip IP address, or the zero value for an unknown host.
 func (m *members) address(host string) netip.Addr { return m.find(host).address.Addr() }
 
-// run keeps the two lists equal, and passes events on, until ctx ends.
+// run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
 func (m *members) run(ctx context.Context) error {
 	meta := tick.After(metaEvery)
 	for {
@@ -146,11 +147,12 @@ func (m *members) run(ctx context.Context) error {
 	}
 }
 
-// follow brings what gossip knows to the detectors.
+// syncDetector updates the known hosts from gossip, and passes them to the heartbeat detector.
 func (m *members) follow(ctx context.Context) {
 	now := time.Now()
 	m.mu.Lock()
 	before := maps.Clone(m.known)
+	// Mark all hosts as lost. The next loop clears the mark for the hosts that gossip still knows.
 	for name, k := range m.known {
 		if k.gone.IsZero() {
 			k.gone = now
@@ -186,12 +188,12 @@ func (m *members) follow(ctx context.Context) {
 	}
 }
 
-// heard reports that the detectors hear the host.
+// isAlive reports whether heartbeats arrive from the host.
 func (m *members) heard(name string) bool {
 	return slices.ContainsFunc(m.detector.Status(), func(s heartbeat.MemberStatus) bool { return s.Host == name && s.Verdict == heartbeat.Up })
 }
 
-// pass translates what the detectors say.
+// forwardEvent translates an event of the heartbeat detector, and sends it to the speaker.
 func (m *members) pass(ctx context.Context, e heartbeat.Event) {
 	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
@@ -201,12 +203,12 @@ func (m *members) pass(ctx context.Context, e heartbeat.Event) {
 	case heartbeat.Up, heartbeat.State:
 		out.Kind = speaker.MemberHeard
 	case heartbeat.Crashed, heartbeat.Left:
-		out.Kind = speaker.MemberCrashed // a goodbye also proves that it has ended
+		out.Kind = speaker.MemberCrashed // Like a crash, a goodbye message proves that the process has exited.
 	case heartbeat.Quiet:
 		out.Kind = speaker.MemberQuiet
 	case heartbeat.Silent:
 		out.Kind = speaker.MemberSilent
-	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash: // reported in the log and the status
+	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash: // These only appear in the log and the status.
 		return
 	default:
 		return

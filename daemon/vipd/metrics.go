@@ -21,7 +21,8 @@ func registry(status func() vipclient.Status) *prometheus.Registry {
 	return r
 }
 
-// prepareMetrics sets up the metrics port as a component, so that a port that is in use is retried and does not stop the process.
+// prepareMetrics sets up the Prometheus endpoint of the VIP process. It runs as a supervised component, so that a port that is in use
+// is retried instead of stopping the process.
 func (p *Process) prepareMetrics() {
 	if p.config.VIP.MetricsListen == "" {
 		return

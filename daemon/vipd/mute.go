@@ -2,19 +2,20 @@ package vipd
 
 import "time"
 
-// muteGrace is how long an interface may lack an address of the host before that counts. systemd-networkd removes the address for a moment when
-// it reconfigures the interface, and a VIP that moved for that would move back at once.
+// An interface is "mute" if it lacks an IP address of the host, so that replies from its virtual IPs (VIPs) cannot reach the clients.
+// muteGrace is how long that is tolerated before the VIPs move away. systemd-networkd briefly removes the address when it reconfigures
+// an interface, which should not cause a failover.
 const muteGrace = 2 * time.Second
 
-// silence tracks how long the VIPs on an interface have been unable to answer.
+// muteState tracks how long an interface has been mute.
 type silence struct {
-	answered bool      // they could answer before
-	since    time.Time // zero: they answer
-	passing  bool      // it is too short to count yet
+	answered bool      // there is no grace period for an interface that has never worked
+	since    time.Time // zero while the interface works
+	passing  bool      // mute for less than muteGrace
 }
 
 // next returns the state after another check of the interface.
-func (s silence) next(mute bool, now time.Time) silence { //nolint:revive // flag-parameter: what was seen
+func (s silence) next(mute bool, now time.Time) silence { //nolint:revive // flag-parameter: it is the result of the check
 	if !mute {
 		return silence{answered: true}
 	}
