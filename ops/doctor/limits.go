@@ -10,8 +10,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// limits compares the open files that nginx may have with the connections that it is told to take. A managed nginx
-// raises its limit as far as the daemon's hard limit; an external one has the limit of its unit.
+// checkOpenFileLimit checks that nginx may open enough files for its configured connections. If the daemon starts nginx, nginx can
+// raise its limit up to the daemon's hard limit. If nginx runs as its own systemd unit, that unit's limit applies.
 func (r *run) limits(context.Context) {
 	wanted := uint64(assemble.WantedFiles(r.Config)) //nolint:gosec // config keeps it positive
 	connections := r.Config.Proxy.WorkerConnections
@@ -44,13 +44,14 @@ func (r *run) limits(context.Context) {
 		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused", whose, limit, connections, wanted)
 }
 
-// The columns of /proc/PID/limits behind the name (proc(5)).
+// These are the indexes of the columns that follow a limit's name in /proc/PID/limits (see proc(5)).
 const (
 	softLimit = iota
 	hardLimit
 )
 
-// openFiles reads the soft or the hard limit of open files from the text of /proc/PID/limits. procfs only provides the soft limit.
+// parseOpenFileLimit returns the soft or hard limit of open files from the text of /proc/PID/limits. The procfs library cannot be
+// used, because it only provides the soft limit.
 func openFiles(text string, column int) (uint64, bool) {
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(line, "Max open files")

@@ -17,7 +17,8 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// listeners looks at each address: can it be had, may we take its port, is it free.
+// checkListeners checks that nginx can bind each HTTP and HTTPS address: the IP address must be available, the port must be free or
+// already in use by headgate's nginx, and a privileged port needs the right permissions.
 func (r *run) listeners(context.Context) {
 	held, err := r.held()
 	if err != nil {
@@ -29,7 +30,7 @@ func (r *run) listeners(context.Context) {
 		err := r.Host.Bind(a)
 		who := holderOf(a, held, r.ours)
 		switch {
-		case err == nil, errors.Is(err, unix.EACCES) && who == nil: // see privileges
+		case err == nil, errors.Is(err, unix.EACCES) && who == nil: // checkPrivilegedPorts reports a missing permission
 			free = append(free, a.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
 			r.addressRefused(a, err)
@@ -73,7 +74,8 @@ func (r *run) taken(a netip.AddrPort, h holder) {
 	}
 }
 
-// takenUnseen asks the kernel, which shows everybody the unit of a socket.
+// reportUnknownPortOwner handles a port whose process this user cannot see in /proc. The kernel still tells every user which systemd
+// unit owns a socket.
 func (r *run) takenUnseen(a netip.AddrPort) {
 	h, ok := nginxproc.HolderOf(a)
 	if r.Host.Root != "" || !ok {
@@ -83,7 +85,7 @@ func (r *run) takenUnseen(a netip.AddrPort) {
 	r.fail(h.Remedy(), "%s is taken by %s", a, h)
 }
 
-// bind has a socket that never listens take the address, with the options that nginx sets.
+// bindTCP tests whether a socket with nginx's options can bind to the address. It never listens, so it cannot accept a real client.
 func bind(a netip.AddrPort) (err error) {
 	family, address := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(a.Port()), Addr: as4(a.Addr())})
 	if a.Addr().Is6() {
@@ -112,7 +114,8 @@ func as4(a netip.Addr) [4]byte {
 	return [4]byte{}
 }
 
-// privileges are asked for the process that starts nginx: in external mode that is the proxy's own unit.
+// checkPrivilegedPorts checks that whoever starts nginx may bind its low ports. In external mode, systemd starts nginx, so the
+// caller's own lack of privileges is only a warning.
 func (r *run) privileges(addresses []netip.AddrPort) {
 	limit := 1024
 	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
@@ -140,13 +143,13 @@ func (r *run) privileges(addresses []netip.AddrPort) {
 	}
 }
 
-// mayBind reads the effective capabilities (capabilities(7)).
+// hasBindCapability reports whether this process has CAP_NET_BIND_SERVICE.
 func (r *run) mayBind() bool {
 	status, err := r.procFS().Self().Status()
 	return err == nil && status.CapEff&(1<<unix.CAP_NET_BIND_SERVICE) != 0
 }
 
-// ours reports whether a process is a proxy with our configuration file.
+// isOwnProxy reports whether a command line belongs to an nginx that runs headgate's nginx.conf.
 func (r *run) ours(commandLine string) bool {
 	return strings.Contains(commandLine, " -c "+assemble.PathsOf(r.Config).Conf+" ")
 }

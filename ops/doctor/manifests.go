@@ -12,7 +12,8 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// manifests reads each folder once. What is wrong with an object in itself is reported by `headgate render`.
+// checkManifests checks that the daemon can read the folders of manifests, and that the files can be parsed. It does not validate the
+// objects' content; `headgate render` does that.
 func (r *run) manifests(ctx context.Context) {
 	if len(r.Config.Manifests) == 0 {
 		return

@@ -8,8 +8,9 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// poolsWithBoth names MetalLB's pools that have both an L2Advertisement and a BGPAdvertisement. Release 0.3 announced them by ARP alone,
-// so an upgrade makes the hosts connect to routers and announce new routes. That is a warning until the sessions are established.
+// checkMetalLBPools reports the MetalLB address pools that have both an L2Advertisement and a BGPAdvertisement. headgate 0.3 announced
+// such pools only by ARP, so after an upgrade the hosts start to connect to routers and announce new routes. The check warns about
+// that until a BGP session is established.
 func (r *run) poolsWithBoth(ctx context.Context) {
 	if r.built == nil {
 		return
@@ -24,7 +25,7 @@ func (r *run) poolsWithBoth(ctx context.Context) {
 	if len(pools) == 0 {
 		return
 	}
-	host, _ := r.Config.Gossip.Name() // reported with the gossip
+	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
 	peers := r.Config.Peering().With(fromMetalLB).PeersOf(host)
 	names := strings.Join(pools, ", ")
 	switch {
@@ -43,8 +44,8 @@ func (r *run) poolsWithBoth(ctx context.Context) {
 	}
 }
 
-// alreadyAddsBGP reports whether the running VIP process has such pools in its plan, and has an established session.
-// A process of release 0.3 never says so, although it may have sessions for other pools.
+// alreadyAddsBGP reports whether the running VIP process announces pools by both ARP and BGP, and has an established session. It is
+// always false for a process of release 0.3, even if that has sessions for other pools.
 func (r *run) alreadyAddsBGP(ctx context.Context) bool {
 	running, err := vipclient.AskBGP(ctx, vipclient.PathsOf(r.Config))
 	return err == nil && running.AddsToARP && bgpconfig.Status{Sessions: running.Sessions}.Established()

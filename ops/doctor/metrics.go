@@ -12,7 +12,7 @@ import (
 	"headgate/component/remotemetrics"
 )
 
-// remoteMetrics looks at the listener that Prometheus scrapes, if there is one.
+// checkRemoteMetrics checks the address and the TLS files of the optional listener that a remote Prometheus scrapes.
 func (r *run) remoteMetrics(context.Context) {
 	a := r.Config.Metrics.Remote.Address()
 	before := len(r.lines)
@@ -26,8 +26,8 @@ func (r *run) remoteMetrics(context.Context) {
 	}
 }
 
-// scrapeAddress asks the interfaces for the address, because the packages set ip_nonlocal_bind: the daemon can bind that of another
-// host, too. A holder of the port that this user cannot see may be the daemon.
+// checkMetricsAddress checks that the address is local and its port is free. It searches the interfaces instead of relying on a bind,
+// because headgate's packages set ip_nonlocal_bind, which lets a socket bind any address.
 func (r *run) scrapeAddress(a netip.AddrPort) {
 	ip := a.Addr().Unmap().WithZone("")
 	if here, err := own(); err == nil && here[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
@@ -36,8 +36,9 @@ func (r *run) scrapeAddress(a netip.AddrPort) {
 	if !errors.Is(r.Host.Bind(a), unix.EADDRINUSE) {
 		return
 	}
-	held, _ := r.held() // reported with the listeners
+	held, _ := r.held() // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") }
+	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
 	if who := holderOf(a, held, isDaemon); who != nil && who.pid != 0 && !who.ours {
 		r.fail("write another port in metrics.remote.listen",
 			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", a, who.name, who.pid)

@@ -17,13 +17,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Packet sizes in bytes. leastMTU is the lowest value of gossip.mtu.
+// These are sizes in bytes.
 const (
 	icmpHeader = 8
 	ip4Header  = 20
 	ip6Header  = 40
-	smallest   = 576 // what IPv4 must carry (RFC 791)
-	leastMTU   = 1280
+	smallest   = 576  // every IPv4 host must accept this size (RFC 791)
+	leastMTU   = 1280 // the lowest allowed value of gossip.mtu
 )
 
 // A ping that is not answered in time is sent once more.
@@ -32,12 +32,13 @@ const (
 	pingWait = 400 * time.Millisecond
 )
 
-// pathMTU sends pings of gossip.mtu bytes that must not be fragmented to each other host. Gossip and heartbeats are as large.
+// checkPathMTU checks that packets of gossip.mtu bytes reach every other gateway host without fragmentation. The hosts' gossip and
+// heartbeat packets have that size.
 func (r *run) pathMTU(ctx context.Context) {
 	if !r.Config.SharesAddresses() || len(r.Config.Gossip.Peers) == 0 {
 		return
 	}
-	peers, _ := r.peers(ctx) // the part before has reported
+	peers, _ := r.peers(ctx) // checkGossip reports names that do not resolve
 	results := make([]int, len(peers))
 	errs := make([]error, len(peers))
 	var asked sync.WaitGroup
@@ -70,13 +71,13 @@ func (r *run) judgeMTU(p peer, carried int, err error) {
 	}
 }
 
-// largest finds the size of the largest packet up to wanted that the address answers; 0 when it answers none.
+// measurePathMTU returns the size of the largest ping, up to wanted, that gets a reply, or 0 if none does. It uses a binary search.
 func largest(ctx context.Context, to netip.Addr, wanted int) (int, error) {
 	p, err := openPinger(to)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = p.conn.Close() }() // it was read
+	defer func() { _ = p.conn.Close() }() // a close error does not affect the result
 	if answered, err := p.ping(ctx, wanted); answered || err != nil {
 		return wanted, err
 	}
@@ -102,7 +103,7 @@ func largest(ctx context.Context, to netip.Addr, wanted int) (int, error) {
 	return low, nil
 }
 
-// pinger sends echo requests that routers must not fragment, whatever the kernel believes of the way.
+// pinger sends ICMP echo requests with fragmentation forbidden. It ignores the kernel's cached path MTU (IP_PMTUDISC_PROBE).
 type pinger struct {
 	conn     *net.IPConn
 	to       netip.Addr
@@ -137,7 +138,7 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	return &pinger{conn: conn, to: to, id: uint16(os.Getpid())}, nil //nolint:gosec // any 16 bits do
 }
 
-// ping reports whether a packet of this total size is answered. One that exceeds the interface's MTU is not.
+// ping reports whether a packet of this total size gets a reply. A packet that exceeds the interface's MTU counts as unanswered.
 func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
 	for range pings {
 		p.sequence++
@@ -167,14 +168,14 @@ func (p *pinger) request(size int) ([]byte, error) {
 		headers = ip6Header + icmpHeader
 	}
 	message.Body = &icmp.Echo{ID: int(p.id), Seq: int(p.sequence), Data: make([]byte, size-headers)}
-	text, err := message.Marshal(nil) // the kernel writes the checksum of IPv6
+	text, err := message.Marshal(nil) // for ICMPv6, the kernel fills in the checksum
 	if err != nil {
 		return nil, fmt.Errorf("write a ping: %w", err)
 	}
 	return text, nil
 }
 
-// await waits for the answer to the last ping.
+// awaitReply waits for the reply to the last ping.
 func (p *pinger) await(ctx context.Context) (bool, error) {
 	deadline := time.Now().Add(pingWait)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
@@ -185,7 +186,7 @@ func (p *pinger) await(ctx context.Context) (bool, error) {
 	}
 	buffer := make([]byte, 1<<16)
 	for {
-		n, _, err := p.conn.ReadFrom(buffer) // Read would give the header of IPv4, too
+		n, _, err := p.conn.ReadFrom(buffer) // unlike Read, ReadFrom strips the IPv4 header
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return false, ctx.Err()
@@ -199,7 +200,7 @@ func (p *pinger) await(ctx context.Context) (bool, error) {
 	}
 }
 
-// answers reports whether the packet is the answer to the last ping (RFC 792, RFC 4443 section 4.2).
+// isReply reports whether the packet is the reply to the last ping (RFC 792, RFC 4443 section 4.2).
 func (p *pinger) answers(packet []byte) bool {
 	kind := byte(0) // echo reply
 	if p.to.Is6() {

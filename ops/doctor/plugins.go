@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// plugins parses the files in pluginDir. It says nothing if there are none.
+// checkPlugins parses the Lua plugins in pluginDir. It reports each invalid file or, if all are valid, lists the plugins. Without
+// plugins, it adds nothing to the report.
 func (r *run) plugins(ctx context.Context) {
 	found := pluginfolder.Read(ctx, r.Config.PluginDir, r.Config.StateDir, &snapshot.Snapshot{})
 	for _, f := range found.Faults {

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// The sample: slices that are read at most, and pods that are tried, one a node as long as there are nodes.
+// These constants limit how many EndpointSlices one request lists, and how many pods the check connects to.
 const (
 	sampleSlices = 500
 	samplePods   = 8
@@ -26,7 +26,8 @@ type pod struct {
 	service string // namespace/name
 }
 
-// pods tries whether this host reaches pods. Unless the daemon knows, it opens TCP connections to some ready endpoints, on as many nodes as possible.
+// checkPods checks that this host can reach the cluster's pods. It uses the running daemon's results if there are any. Otherwise, it
+// opens TCP connections to a sample of ready endpoints, on as many different nodes as possible.
 func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
 	r.area = "pods"
 	if r.ways(ctx) {
@@ -57,7 +58,7 @@ func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
 	r.tryPods(ctx, sample(all))
 }
 
-// ready are the endpoints of a slice that a connection can be tried to.
+// readyPods returns the ready endpoints of an EndpointSlice, with the slice's first TCP port.
 func ready(s *discoveryv1.EndpointSlice) []pod {
 	port := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool {
 		return p.Port != nil && *p.Port > 0 && *p.Port < 1<<16 && (p.Protocol == nil || *p.Protocol == "TCP")
@@ -65,7 +66,7 @@ func ready(s *discoveryv1.EndpointSlice) []pod {
 	if port < 0 {
 		return nil
 	}
-	number := uint16(*s.Ports[port].Port) //nolint:gosec // see above
+	number := uint16(*s.Ports[port].Port) //nolint:gosec // the range was checked above
 	var list []pod
 	for _, e := range s.Endpoints {
 		if e.Conditions.Ready != nil && !*e.Conditions.Ready || len(e.Addresses) == 0 {
@@ -84,7 +85,7 @@ func ready(s *discoveryv1.EndpointSlice) []pod {
 	return list
 }
 
-// sample chooses few: first one of each node, then others.
+// chooseSample returns up to maxSampledPods pods. It takes one pod from each node before it takes a second from any.
 func sample(all []pod) []pod {
 	var first, rest []pod
 	nodes := map[string]bool{}

@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// policyTargets warns about each target of the key policies that does not exist. A misspelt name leaves the real object unprotected.
+// checkPolicyTargets checks the setting "policies", which applies EdgePolicies to named objects such as Service/shop/admin. It warns
+// about each target that does not exist, because a misspelled name leaves the intended object unprotected.
 func (r *run) policyTargets() {
 	for i, policy := range r.Config.Policies {
 		for _, written := range policy.Targets {

@@ -15,18 +15,23 @@ import (
 	"headgate/vip/firewall"
 )
 
-// attempts are some of a trial.
+// This file evaluates the port test, in which the gateway hosts connect to each other's ports to find firewall problems. An attempt's
+// Use says what the port is for: traffic between the hosts, a service of a local process or of the kernel's forwarding rules, or an
+// HTTP listener on the host's own address instead of a virtual IP (VIP).
+//
+// attempts is a list of connection attempts from that test.
 type attempts []vipclient.Attempt
 
 func (all attempts) where(is func(vipclient.Attempt) bool) attempts {
 	return slices.DeleteFunc(slices.Clone(all), func(a vipclient.Attempt) bool { return !is(a) })
 }
 
+// failedFor returns the failed attempts on ports with one of the given uses.
 func (all attempts) closed(uses ...vipclient.Use) attempts {
 	return all.where(func(a vipclient.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
 }
 
-// groups splits them by a key, in the order of the keys.
+// groupBy splits the attempts by a key, and sorts the groups by that key.
 func (all attempts) groups(key func(vipclient.Attempt) string) (list []attempts) {
 	by := map[string]attempts{}
 	for _, a := range all {
@@ -45,7 +50,7 @@ func (all attempts) addresses() (list []netip.AddrPort) {
 	return list
 }
 
-// failure says who could not connect to what. There must be an attempt.
+// describeFailure returns text such as "edge2 cannot connect to 192.0.2.10:80", followed by the errors. The list must not be empty.
 func (all attempts) failure() string {
 	var hosts, outcomes []string
 	for _, a := range all {
@@ -57,7 +62,8 @@ func (all attempts) failure() string {
 	return fmt.Sprintf("%s cannot connect to %s (%s)", some(slices.Compact(hosts)), some(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
-// trial has the hosts connect to each other. forwarding judges the services in the kernel of this host.
+// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. checkForwarding later reports the results for
+// the services that this host's kernel forwards.
 func (r *run) trial(ctx context.Context) {
 	t, err := vipclient.Try(ctx, vipclient.PathsOf(r.Config))
 	r.tried = t
@@ -76,18 +82,20 @@ func (r *run) trial(ctx context.Context) {
 	r.daemonPorts(ctx, t.Inbound)
 	r.outbound(ctx, t.Outbound)
 	all := attempts(slices.Concat(t.Inbound, t.Outbound))
-	for _, g := range all.where(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open }).groups(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
+	succeeded := all.where(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open })
+	for _, g := range succeeded.groups(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, some(g.addresses()))
 	}
-	for _, g := range all.where(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" }).groups(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
+	skipped := all.where(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
+	for _, g := range skipped.groups(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", g[0].From, some(g.addresses()), g[0].Outcome)
 	}
 }
 
-// alone cannot try anything: a connection from this host to itself passes no firewall.
+// reportNoPortTest explains that the test needs a second host. A connection from this host to itself would not test the firewall.
 func (r *run) alone(ctx context.Context) {
 	const text = "not tried: headgate-vip must be running on this host and on another one"
-	chains, _ := r.firewalls(ctx) // reported with the forwarding
+	chains, _ := r.firewalls(ctx) // checkForwarding reports this error
 	if closed := chains.Closed(firewall.Input); len(closed) > 0 {
 		listeners := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
 		for _, l := range vipclient.DaemonListeners(r.Config) {
@@ -99,9 +107,9 @@ func (r *run) alone(ctx context.Context) {
 	r.ok(text)
 }
 
-// inbound judges the ports of this host's processes.
+// reportInbound reports the ports of this host's processes that other hosts could not connect to.
 func (r *run) inbound(ctx context.Context, all attempts) {
-	// A firewall that rejects looks like a port that nobody has, except from here.
+	// To another host, a rejecting firewall looks like a port without a listener. A local connection tells the two apart.
 	deaf := all.closed(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener).where(func(a vipclient.Attempt) bool {
 		return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 	})
@@ -115,7 +123,8 @@ func (r *run) inbound(ctx context.Context, all attempts) {
 	if closed := all.closed(vipclient.InProcess); len(closed) > 0 {
 		r.fail(r.openToClients(ctx, closed.addresses()), "%s, although this host listens there", closed.failure())
 	}
-	// Only a warning: a firewall may open the port for the VIPs alone.
+	// If a listener could not be tested on a VIP, its result on the host's own address stands in. A failure there is only a warning,
+	// because the firewall may open the port just for the VIPs.
 	standIns := all.closed(vipclient.OwnListener).where(func(own vipclient.Attempt) bool {
 		return !slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
@@ -129,8 +138,8 @@ func (r *run) inbound(ctx context.Context, all attempts) {
 	}
 }
 
-// daemonPorts judges the ports of the admission webhook and of metrics.remote. A closed one is only a warning, because a firewall may
-// rightly admit the API servers or Prometheus, and not the other edge hosts.
+// reportDaemonPorts reports blocked ports of the admission webhook and of metrics.remote. They are only warnings, because a firewall
+// may deliberately allow the API servers or Prometheus, but not the other gateway hosts.
 func (r *run) daemonPorts(ctx context.Context, all attempts) {
 	consequences := map[vipclient.Use]string{
 		vipclient.Webhook:       "webhook.listen: unless the firewall admits the API servers, the admission webhook checks nothing",
@@ -151,11 +160,12 @@ func (r *run) daemonPorts(ctx context.Context, all attempts) {
 	}
 }
 
-// outbound judges the ports of the other hosts.
+// reportOutbound reports the ports of other hosts that this host could not connect to.
 func (r *run) outbound(ctx context.Context, all attempts) {
 	for _, ofHost := range all.groups(func(a vipclient.Attempt) string { return a.Host }) {
 		host := ofHost[0].Host
-		// A host listens for copies only once it has a service, and release 0.1 never does.
+		// A refusal on FlowPort, which syncs connection state, is normal. A host only listens there once it has a TCP or UDP service, and
+		// release 0.1 never does.
 		between := ofHost.closed(vipclient.BetweenHosts).where(func(a vipclient.Attempt) bool {
 			return a.Outcome != vipclient.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
 		})

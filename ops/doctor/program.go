@@ -15,7 +15,8 @@ import (
 	"headgate/internal/shell"
 )
 
-// program checks that the units can run a program that the configuration names under key. It reports only faults.
+// checkProgram checks that headgate's systemd units can execute a configured program, such as a hook script. key is the name of the
+// setting. It adds a line to the report only if there is a problem.
 func (r *run) program(key, path string) {
 	if _, err := exec.LookPath(path); errors.Is(err, fs.ErrPermission) && r.Host.UID != 0 {
 		r.warn("run headgate check as root, or correct the file's mode", "%s: %v", key, err)
@@ -30,7 +31,7 @@ func (r *run) program(key, path string) {
 	}
 	word := shell.Word(path)
 	install := "install -o root -g " + account.Daemon + " -m 0750 " + word + " /etc/headgate/, and name that copy"
-	// The interpreter of a script must also read it.
+	// A script needs both read and execute permission, while a binary needs only execute permission.
 	if errors.Is(access(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
 		if folder := obstacle(daemon, path); folder != path {
 			r.fail(install, "%s: the user %s cannot run %s, because it may not enter %s", key, daemon.Name, path, folder)
@@ -44,7 +45,7 @@ func (r *run) program(key, path string) {
 	}
 }
 
-// runsAsBinary reports whether the file is no script, and the account may execute it.
+// runsAsBinary reports whether the account may execute the file, and the file is not a script.
 func runsAsBinary(a account.Account, path string) bool {
 	if access(a, path, unix.X_OK) != nil {
 		return false

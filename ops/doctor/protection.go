@@ -26,7 +26,8 @@ import (
 // listTimeout bounds the reading of all objects of a cluster.
 const listTimeout = 30 * time.Second
 
-// protection builds what this version would serve, and lists what it would close because a check cannot be served.
+// checkProtection builds the routes that this version would serve. It lists the paths that would fail closed, which means that they
+// would return errors because their access control cannot be enforced. It is skipped if the cluster cannot be read.
 func (r *run) protection(ctx context.Context) {
 	if slices.ContainsFunc(r.lines, func(l Line) bool {
 		return l.Verdict == Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area)
@@ -55,11 +56,11 @@ func (r *run) protection(ctx context.Context) {
 	}
 }
 
-// closures returns the problems that make the gateway reject requests, or that leave a check unenforced.
+// protectionProblems returns the problems that make the gateway reject requests, or that leave an access check unenforced.
 func closures(result *compose.Result) (found []problem.Problem) {
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
-		// A Gateway may ask for a pool of MetalLB or Cilium that headgate does not have.
+		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
 		withoutAddress := p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway"
 		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
 			found = append(found, p)
@@ -68,7 +69,7 @@ func closures(result *compose.Result) (found []problem.Problem) {
 			explained[problem.Object{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
-	// A route can also close without a problem of its own, for example under a broken snippet of the configuration.
+	// A route can also fail closed without a problem of its own, for example because a global nginx snippet is invalid.
 	for _, host := range result.Model.Hosts {
 		for _, route := range host.Routes {
 			object := problem.Object{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name}
@@ -82,7 +83,7 @@ func closures(result *compose.Result) (found []problem.Problem) {
 	return found
 }
 
-// build makes the model as the daemon would after a restart.
+// buildModel builds the routing model as the daemon would after a restart.
 func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	if r.Config.Kubeconfig != "" {
 		return r.buildFromCluster(ctx)
@@ -96,7 +97,7 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 	var kept compose.Kept
 	var values configmap.Kept
 	err = account.AsOwner(func() error {
-		// Not every user may read the state. Without it, all objects count as new.
+		// The caller may not be allowed to read the state folder. All objects are then treated as new.
 		kept, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		values, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
@@ -120,7 +121,8 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 	builder := compose.New(assemble.Build(c))
 	builder.Remember(kept)
 	result := builder.Build(s, r.Host.Now())
-	// A second round is for the regexes of last good versions.
+	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back
+	// an object's last good version, whose expressions need a second round.
 	for range 2 {
 		if len(result.UnknownRegexes) > 0 {
 			builder.LearnRegexes(admission.GuessRegexes(result.UnknownRegexes))
@@ -147,7 +149,7 @@ func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults
 	defer running.Wait()
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	running.Go(func() { _ = source.Run(ctx) }) // it returns nil
+	running.Go(func() { _ = source.Run(ctx) }) // Run always returns nil
 	var secrets, configMaps []snapshot.Key
 	for {
 		hasSecrets := source.Want(secrets)                    //nolint:contextcheck // the watches end with source.Run

@@ -19,10 +19,10 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// packages are Debian's, all that a proxy needs.
+// debianPackages lists all Debian packages that the proxy needs.
 const packages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
 
-// proxy looks for nginx and has it try the configuration that it would start with.
+// checkProxy finds the installed nginx, has it validate the nginx.conf that it would start with, and starts a test worker.
 func (r *run) proxy(ctx context.Context) {
 	if err := assemble.CheckBinary(r.Config.Proxy.Binary); err != nil {
 		r.fail(r.install(), "%v", err)
@@ -61,7 +61,7 @@ func (r *run) proxy(ctx context.Context) {
 		r.ok("nginx accepts the configuration that it would start with")
 		r.startWorker(ctx, found)
 	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
-		// Whether that is bad depends on who starts nginx: see listeners.
+		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
 	case errors.As(err, &refused):
 		r.fail(r.adviceOn(refused.Message), "%v", err)
@@ -70,14 +70,14 @@ func (r *run) proxy(ctx context.Context) {
 	}
 }
 
-// lacking warns where the configuration asks for what the proxy cannot.
+// reportMissingFeatures warns about settings that the installed nginx does not support, such as HTTP/3.
 func (r *run) lacking(found nginxproc.Installation) {
 	for _, l := range assemble.Lacking(r.Config, found.Features) {
 		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, found.Binary, l.Feature, l.Served)
 	}
 }
 
-// warnOfDelayedHeaders is only for doctor, because nothing is wrong with the configuration.
+// warnOfDelayedHeaders reports a limitation of old nginx versions. `headgate check` omits it, because the configuration is not at fault.
 func (r *run) warnOfDelayedHeaders(found nginxproc.Installation) {
 	if r.deep && found.DelaysHTTP2Headers() {
 		r.warn("if you serve gRPC or event streams, install nginx 1.23 or newer (Debian 13 has 1.26), or OpenResty 1.25 or newer",
@@ -85,7 +85,7 @@ func (r *run) warnOfDelayedHeaders(found nginxproc.Installation) {
 	}
 }
 
-// choice says which proxy runs where there are several, and why.
+// reportBinaryChoice fails if the running nginx is not the selected binary. If several are installed, it explains which one is used.
 func (r *run) choice(found nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		_, line, _ := strings.Cut(r.process(pid).line, "master process ")
@@ -109,7 +109,7 @@ func (r *run) choice(found nginxproc.Installation) {
 	}
 }
 
-// install is the command that brings a proxy.
+// installProxyFix returns the command or the advice for installing nginx with Lua.
 func (r *run) install() string {
 	if _, err := os.Stat(r.path("/usr/bin/apt-get")); err == nil {
 		return "apt-get install " + packages
@@ -118,7 +118,7 @@ func (r *run) install() string {
 		"set proxy.binary, proxy.modules, proxy.luaPath and proxy.luaCPath"
 }
 
-// adviceOn knows the complaints of nginx whose cure is not in them.
+// fixForNginxError returns a fix for the nginx errors whose message does not make the fix obvious, and "" for all others.
 func (r *run) adviceOn(complaint string) string {
 	switch {
 	case strings.Contains(complaint, "is not binary compatible"):
@@ -135,7 +135,7 @@ func (r *run) adviceOn(complaint string) string {
 	return ""
 }
 
-// try renders what the daemon would render without any object, into a temporary folder, and asks nginx -t.
+// testNginxConf renders an nginx.conf without any routes into a temporary folder, and runs `nginx -t` on it.
 func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error) {
 	dir, err := assemble.TemporaryFolder("headgate-check-")
 	if err != nil {
@@ -146,7 +146,7 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	c.StateDir = dir + "/state"
 	c.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(c)
-	// What nginx writes lies in the one folder that may be its own.
+	// Put nginx's PID file and log into ProxyDir, which an unprivileged nginx user will own.
 	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")
 	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: found.Binary, Output: paths.Output}
 	a, other := r.nginxUser()
@@ -179,7 +179,7 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
 }
 
-// startWorker finds what nginx -t cannot, because that runs no Lua.
+// checkTestWorker starts a real worker, to find the Lua errors that `nginx -t` misses because it runs no Lua.
 func (r *run) startWorker(ctx context.Context, found nginxproc.Installation) {
 	trial := proxyupdate.Trial{Installation: found, User: r.Config.Proxy.User}
 	if a, other := r.nginxUser(); other {
@@ -196,7 +196,7 @@ func (r *run) startWorker(ctx context.Context, found nginxproc.Installation) {
 	}
 }
 
-// temporaryFolders checks that the running nginx can write its temporary files. Running nginx -t as root changes the owner of their folders.
+// checkTempFolders checks that the running nginx still owns its temporary folders. Running `nginx -t` as root changes their owner.
 func (r *run) temporaryFolders() {
 	proxy, ok := account.Find(r.Host.Root, account.Proxy)
 	if _, packaged := r.daemon(); !packaged || !ok || r.proxyPID() == 0 {
@@ -211,8 +211,8 @@ func (r *run) temporaryFolders() {
 	}
 }
 
-// stockServices reports on the services that the packages of nginx and OpenResty start and enable. Our package has drop-ins that keep
-// them off.
+// checkStockServices warns if the service that comes with the nginx or OpenResty package would take port 80 at the next boot.
+// headgate's package normally prevents that with a systemd drop-in.
 func (r *run) stockServices() {
 	for _, name := range []string{"nginx.service", "openresty.service"} {
 		r.stockService(name)
@@ -225,6 +225,7 @@ func (r *run) stockService(name string) {
 	if err != nil || enabled == nil {
 		return
 	}
+	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
 	_, kept := os.Stat(r.path("/usr/lib" + dropIn))
 	if _, masked := os.Lstat(r.path("/etc" + dropIn)); kept == nil && masked != nil {
 		return
@@ -237,5 +238,5 @@ func (r *run) stockService(name string) {
 	}
 }
 
-// stockPort is what nginx and OpenResty listen on as they are installed.
+// stockPort is the port in the default configurations of nginx and OpenResty.
 const stockPort = 80

@@ -11,7 +11,8 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// streamProcess looks at the stream process, if the daemon has stored streams for it.
+// checkStreamProcess checks headgate-stream, the TCP proxy for TLS passthrough and the PROXY protocol. The check is skipped if the
+// daemon has stored no configuration for that process.
 func (r *run) streamProcess(ctx context.Context) {
 	paths := assemble.PathsOf(r.Config)
 	if _, err := os.Stat(paths.Streams); err != nil {
@@ -33,7 +34,7 @@ func (r *run) streamProcess(ctx context.Context) {
 		r.ok("the stream process runs (PID %d); streams: %d", status.PID, len(status.Streams))
 	}
 	for _, s := range status.Streams {
-		if s.Error != "" { // costs that stream alone
+		if s.Error != "" { // only a warning, because the other streams still work
 			r.warn(s.Error, "%s of %s %s/%s is not served", s.Place(), s.Kind, s.Namespace, s.Name)
 		}
 	}

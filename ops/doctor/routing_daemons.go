@@ -16,14 +16,15 @@ var (
 	routerComment = regexp.MustCompile(`(?m)^\s*!.*|#.*`)
 	// frrRedistributesAll matches only a statement without a route-map.
 	frrRedistributesAll = regexp.MustCompile(`(?m)^\s*redistribute (connected|local)( metric(-type)? \d+)*\s*$`)
-	// birdDirect matches a protocol direct, whose channels may have blocks of their own.
+	// birdDirect matches a "protocol direct { ... }" block of BIRD, which may contain one level of nested blocks.
 	birdDirect = regexp.MustCompile(`protocol\s+direct\b[^{]*\{(?:[^{}]|\{[^{}]*\})*\}`)
-	// birdRestriction matches what can keep such a protocol from importing the addresses of lo.
+	// birdRestriction matches the keywords that can keep such a block from importing the loopback interface's addresses.
 	birdRestriction = regexp.MustCompile(`\bdisabled\s*(yes|on)?\s*;|\b(interface|filter|where)\b`)
 )
 
-// routingDaemons looks for an FRR or BIRD on this host that announces the addresses of lo by itself. headgate keeps its BGP addresses on
-// lo even when it cannot serve them, so the routes of that daemon would keep attracting traffic after headgate has withdrawn its own.
+// checkRoutingDaemons warns if FRR or BIRD runs on this host and announces the addresses of the loopback interface (lo). headgate
+// keeps its BGP addresses on lo even while it cannot serve them, so that daemon's routes would keep attracting traffic after headgate
+// has withdrawn its own.
 func (r *run) routingDaemons(context.Context) {
 	fromMetalLB := r.built != nil && r.built.Model.Peering.ReplacesARP()
 	if !r.Config.Peering().ReplacesARP() && !fromMetalLB {
@@ -31,7 +32,7 @@ func (r *run) routingDaemons(context.Context) {
 	}
 	const effect = "so it also announces headgate's addresses on lo, even while this host cannot serve them"
 	running := r.processNames()
-	if running["zebra"] != 0 {
+	if running["zebra"] != 0 { // zebra is FRR's main process
 		for file, text := range r.routerFiles("/etc/frr/*.conf") {
 			if statement := frrRedistributesAll.FindString(text); statement != "" {
 				r.warn("add a route-map that denies the VIPs and pools to that statement, "+filterGuide,
@@ -55,7 +56,7 @@ func (r *run) routingDaemons(context.Context) {
 func (r *run) routerFiles(patterns ...string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, pattern := range patterns {
-			files, _ := filepath.Glob(r.path(pattern)) // the pattern is ours
+			files, _ := filepath.Glob(r.path(pattern)) // only an invalid pattern can fail
 			for _, file := range files {
 				text, err := os.ReadFile(file)
 				if err == nil && !yield(strings.TrimPrefix(file, r.Host.Root), routerComment.ReplaceAllString(string(text), "")) {

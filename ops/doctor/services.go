@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// rival is a service that does what headgate does.
+// conflictingService is a program that can compete with headgate for virtual IP addresses (VIPs) or ports.
 type rival struct {
 	process, unit string
 	what          string
-	// takesVIPs is true if the service always manages addresses, so that it cannot run beside our VIPs.
+	// takesVIPs is true if the program always manages addresses, so that it must not run on a host where headgate has VIPs.
 	takesVIPs bool
 }
 
@@ -27,7 +27,7 @@ func rivals() []rival {
 	}
 }
 
-// services looks for others that get in the way. Who holds a port of the listeners is reported there.
+// checkConflictingServices looks for such programs, whether running or enabled at boot. checkListeners reports actual port conflicts.
 func (r *run) services(context.Context) {
 	before := len(r.lines)
 	names := r.processNames()
@@ -50,7 +50,7 @@ func (r *run) services(context.Context) {
 	}
 }
 
-// processNames are those of all processes, each with a PID.
+// pidsByName returns one PID for each name of a running process.
 func (r *run) processNames() map[string]int {
 	names := map[string]int{}
 	all, _ := r.procFS().All() // without /proc, no process is found
@@ -62,13 +62,13 @@ func (r *run) processNames() map[string]int {
 	return names
 }
 
-// networkd checks whether systemd-networkd manages the interface of a VIP, and whether it then keeps foreign addresses and routes
-// (networkd.conf(5), systemd.network(5)).
+// checkNetworkd finds the VIP interfaces that systemd-networkd manages. networkd must then be configured to leave other programs'
+// routes and routing rules alone (see networkd.conf(5) and systemd.network(5)).
 func (r *run) networkd() {
 	for _, name := range r.Config.OnLink().Interfaces() {
 		link, err := net.InterfaceByName(name)
 		if err != nil {
-			continue // reported with the VIP
+			continue // the check of the VIPs reports a missing interface
 		}
 		text, err := os.ReadFile(r.path("/run/systemd/netif/links/" + strconv.Itoa(link.Index)))
 		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") {
@@ -88,17 +88,17 @@ func (r *run) networkdSettings(iface string) {
 	}
 }
 
-// no reads a boolean as systemd does (systemd.syntax(7)); "" is not no.
+// isSystemdFalse reports whether systemd reads the value as false (see systemd.syntax(7)). An unset value is not false.
 func no(value string) bool {
 	return slices.Contains([]string{"no", "false", "off", "0", "n", "f"}, strings.ToLower(value))
 }
 
-// networkdSetting is the last value of a key in [Network] of networkd.conf and its drop-ins: those of /etc go before those of
-// the same name in /run and /usr/lib, and all are read in the order of their names.
+// networkdSetting returns the effective value of a key in the [Network] section of networkd.conf. As in systemd, drop-ins are read in
+// the order of their names, the last value wins, and a file in /etc replaces a file of the same name in /run or /usr/lib.
 func (r *run) networkdSetting(key string) string {
 	dropIns := map[string]string{}
 	for _, dir := range []string{"/usr/lib", "/run", "/etc"} {
-		files, _ := filepath.Glob(r.path(dir + "/systemd/networkd.conf.d/*.conf")) // the pattern is ours
+		files, _ := filepath.Glob(r.path(dir + "/systemd/networkd.conf.d/*.conf")) // only an invalid pattern can fail
 		for _, f := range files {
 			dropIns[filepath.Base(f)] = f
 		}

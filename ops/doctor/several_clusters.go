@@ -11,8 +11,9 @@ import (
 	"headgate/config"
 )
 
-// severalClusters checks the clusters other than the home, all at once, because each API server that is down costs a timeout. It then
-// reports what only the running daemon knows.
+// checkOtherClusters applies to a gateway in front of several clusters. The home cluster supplies the routes and has already been
+// checked. The others supply only endpoints, and are checked in parallel, because each unreachable API server costs a timeout. The
+// function then adds the running daemon's findings about all clusters.
 func (r *run) severalClusters(ctx context.Context) {
 	if len(r.Config.Clusters) == 0 {
 		return
@@ -42,7 +43,7 @@ func (r *run) severalClusters(ctx context.Context) {
 	}
 }
 
-// otherCluster runs the checks of the home's kubeconfig on that of another cluster, and names the cluster in each line.
+// checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
 func (r *run) otherCluster(ctx context.Context, cluster config.Cluster) []Line {
 	other := &run{Subject: r.Subject, deep: r.deep, endpointsOf: cluster.Name}
 	other.Config.Kubeconfig = cluster.Kubeconfig
@@ -55,8 +56,8 @@ func (r *run) otherCluster(ctx context.Context, cluster config.Cluster) []Line {
 	return other.lines
 }
 
-// grantEndpoints is the command that adds the missing rules in a cluster other than the home. Unlike kubectl apply, bootstrap keeps the
-// rules that the cluster needs to become the home.
+// grantEndpointsCommand returns the command that adds the missing RBAC rules in an additional cluster. It uses `headgate bootstrap`
+// instead of kubectl apply, because that keeps any rules that the cluster needs to become the home cluster later.
 func (r *run) grantEndpoints() string {
 	text := "headgate bootstrap --endpoints-only"
 	if r.Config.Reach.Companions {
@@ -68,6 +69,7 @@ func (r *run) grantEndpoints() string {
 	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsOf + ")"
 }
 
+// reportCluster adds the daemon's findings about one cluster. Its problems are failures only if it is in use.
 func (r *run) judgeCluster(c clusters.Details) {
 	report := r.warn
 	if c.InUse {

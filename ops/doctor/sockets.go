@@ -13,35 +13,37 @@ import (
 	"headgate/internal/process"
 )
 
-// socket is one that listens.
+// This file reads /proc to find out which process uses a port.
+//
+// socket is an entry of a table such as /proc/net/tcp.
 type socket struct {
 	address netip.AddrPort
 	inode   uint64
 }
 
-// listening is a socket with its processes, the lowest PID first: of an nginx that is the master.
+// ownedSocket is a socket with the processes that have it open. The lowest PID comes first, which for nginx is the master process.
 type listening struct {
 	socket
 	holders []holder
 }
 
-// holder is a process.
+// holder describes a process that has a socket open. The zero value is an unknown process.
 type holder struct {
 	pid  int
 	name string
-	unit string // of systemd
-	line string // command line, with a space behind each word
-	ours bool
+	unit string // its systemd service, or ""
+	line string // with a space after every word, including the last
+	ours bool   // the socket belongs to headgate
 }
 
-// The states of sockets, as the kernel writes them (include/net/tcp_states.h).
+// These are socket states as /proc/net shows them (see include/net/tcp_states.h in the kernel).
 const (
 	established = "01"
 	listen      = "0A"
-	unconnected = "07" // of UDP: takes packets of anybody
+	unconnected = "07" // a UDP socket that accepts packets from any sender
 )
 
-// parseSockets reads /proc/net/tcp or tcp6 (proc(5)): those in one state. A line that it does not understand is left out.
+// parseSockets returns the sockets in the wanted state from the text of a /proc/net table. It skips malformed lines.
 func parseSockets(text, wanted string) []socket {
 	var all []socket
 	// The kernel writes the file page by page, and repeats sockets if others are opened meanwhile.
@@ -55,12 +57,12 @@ func parseSockets(text, wanted string) []socket {
 	return all
 }
 
-// held finds every listening socket of this network namespace, and whose it is as far as we may see.
+// listeningSockets returns all listening TCP sockets of this network namespace, with the processes that this user can see.
 func (r *run) held() ([]listening, error) {
 	return r.sockets(listen, "/proc/net/tcp", "/proc/net/tcp6")
 }
 
-// sockets lists those in one state, with their processes.
+// readSockets returns the sockets in one state from an IPv4 and an IPv6 table, with their processes.
 func (r *run) sockets(state, ip4, ip6 string) ([]listening, error) {
 	var all []listening
 	for _, name := range []string{ip4, ip6} {
@@ -84,7 +86,7 @@ func (r *run) sockets(state, ip4, ip6 string) ([]listening, error) {
 	return all, nil
 }
 
-// Established counts the TCP connections of this network namespace whose local end is wanted.
+// Established counts the established TCP connections of this network namespace for whose local address wanted returns true.
 func Established(wanted func(local netip.AddrPort) bool) (int, error) {
 	n := 0
 	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
@@ -104,7 +106,7 @@ func Established(wanted func(local netip.AddrPort) bool) (int, error) {
 	return n, nil
 }
 
-// owners maps the inodes of sockets to the processes that hold them, in order.
+// pidsBySocket maps each socket's inode to the PIDs that have the socket open, in ascending order.
 func (r *run) owners() map[uint64][]int {
 	owners := map[uint64][]int{}
 	all, _ := r.procFS().All() // without /proc, the owners stay unknown
@@ -122,10 +124,10 @@ func (r *run) owners() map[uint64][]int {
 // procFS returns the proc file system of the host that is being checked.
 func (r *run) procFS() process.FS { return process.FS(r.path("/proc")) }
 
-// unknownProcess is the name of one whose name cannot be read.
+// unknownProcess replaces the name of a process if the name cannot be read.
 const unknownProcess = "a process"
 
-// process reads what is known of one; what cannot be read stays empty.
+// describeProcess reads a process's name, command line and systemd unit, as far as they are readable.
 func (r *run) process(pid int) holder {
 	p := r.procFS().ByPID(pid)
 	commandLine, _ := p.CommandLine()
@@ -138,7 +140,8 @@ func (r *run) process(pid int) holder {
 	return h
 }
 
-// holderOf gives who keeps a from being bound, or nil. Another's counts before our own.
+// holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does
+// not belong to headgate.
 func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) bool) *holder {
 	var found *holder
 	for _, l := range all {
@@ -157,8 +160,8 @@ func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) b
 	return found
 }
 
-// conflict reports whether a socket on have prevents one on want. An IPv6 wildcard may also cover IPv4, unless it has IPV6_V6ONLY, which /proc
-// does not show. nginx sets that option, and its own sockets are not counted.
+// addressesConflict reports whether an existing socket on have prevents binding to want. An IPv6 wildcard is assumed to cover IPv4
+// too, because /proc does not show IPV6_V6ONLY. nginx sets that option, but headgate's own sockets are never reported as conflicts.
 func conflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -20,7 +20,7 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// token shows what somebody could do who has stolen this host's kubeconfig.
+// checkTokenExposure reports what an attacker could do with this host's kubeconfig, and whether its token can be revoked separately.
 func (r *run) token(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	before := r.area
 	defer func() { r.area = before }()
@@ -41,7 +41,8 @@ func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snap
 	return kubewatch.MayAccessSecrets(ctx, client.AuthorizationV1(), scope, "list", "watch", "get")
 }
 
-// grantsSecretsByNamespace reports whether the credentials can read Ingresses in a place where they cannot read Secrets.
+// grantsSecretsByNamespace reports whether access to Secrets is granted selectively. That is the case if the credentials can watch
+// Ingresses, but not read all Secrets, in one of the served namespaces or in the whole cluster.
 func (r *run) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
 	return slices.ContainsFunc(r.servedNamespaces(), func(namespace string) bool {
 		ingresses, _ := may(ctx, client, rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
@@ -85,8 +86,8 @@ func (r *run) readableSecrets(ctx context.Context, client kubernetes.Interface, 
 	return nil
 }
 
-// knownNamespaces lists all namespaces if the roles allow that. Otherwise it finds those that the configuration names
-// or that have Services.
+// knownNamespaces returns all namespaces if the credentials may list them. Otherwise, it returns the namespaces that the configuration
+// names or that contain a Service.
 func (r *run) knownNamespaces(ctx context.Context, config *rest.Config) []string {
 	names := append([]string{metav1.NamespaceSystem, kubewatch.AccountOf(config).Namespace, r.Config.ACME.SecretNamespace},
 		r.Config.Namespaces...)
@@ -106,8 +107,8 @@ func (r *run) knownNamespaces(ctx context.Context, config *rest.Config) []string
 	return slices.Compact(names)
 }
 
-// statusPolicy warns if the credentials can change an annotation through the status of an Ingress. The request is a dry run, so it
-// changes nothing.
+// checkStatusPolicy warns if the credentials can change an Ingress's annotations through its status subresource, which an admission
+// policy should prevent. The request is a dry run, so it changes nothing.
 func (r *run) statusPolicy(ctx context.Context, client kubernetes.Interface) {
 	list, err := client.NetworkingV1().Ingresses(r.servedNamespaces()[0]).List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil || len(list.Items) == 0 {
