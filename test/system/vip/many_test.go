@@ -14,8 +14,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// Five hosts, the most that there may be, share three VIPs: a rolling restart that nobody notices, and then one after the other
-// dies until one has them all.
+// Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.
+// Then four hosts die one after the other, and the last host must end up with all VIPs.
 func fiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	vips := append(viplab.Web("preemptDelay: 200ms"), viplab.VIP{Name: "two", Addresses: []string{"192.0.2.101"}},
 		viplab.VIP{Name: "three", Addresses: []string{"192.0.2.102", "2001:db8::102"}})
@@ -45,7 +45,8 @@ func fiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// Whatever comes over the admin socket, and however many come and say nothing, moves no VIP and stops no answer.
+// A thousand connections send garbage, unfinished requests or nothing to the VIP process's admin socket.
+// The VIP must not move, and the socket must keep responding to commands.
 func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -54,9 +55,9 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 	for i := range visitors {
 		conn, err := net.Dial("unix", path)
 		if err != nil {
-			t.Fatalf("visitor %d: %v", i, err)
+			t.Fatalf("connection %d: %v", i, err)
 		}
-		defer func() { _ = conn.Close() }() // all stay until the end
+		defer func() { _ = conn.Close() }() // all connections stay open until the test ends
 		var text []byte
 		switch i % 4 {
 		case 0:
@@ -66,11 +67,11 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 			text = []byte("POST /v1/move HTTP/1.1\r\nHost: vip\r\nContent-Length: 100000000\r\n\r\n{")
 		case 2:
 			text = fmt.Appendf(nil, "GET /v1/status HTTP/1.1\r\nHost: vip\r\nX: %s", strings.Repeat("a", 5000))
-		default: // says nothing
+		default: // an idle connection
 			continue
 		}
 		if _, err := conn.Write(text); err != nil {
-			t.Fatalf("visitor %d: %v", i, err)
+			t.Fatalf("connection %d: %v", i, err)
 		}
 	}
 	for _, c := range []struct {
@@ -84,12 +85,13 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 		{[]string{"vip", "release", "x\ny"}, `no VIP is called "x\ny": write one of ["web"]`},
 	} {
 		out, err := owner.Command(t, c.arguments...)
+		// The hosts may be listed in either order.
 		known := strings.Contains(out, c.want) || strings.Contains(out, strings.Replace(c.want, `["b" "a"]`, `["a" "b"]`, 1))
 		if err == nil || !known {
 			t.Errorf("%q gives %v and %q, want %q", c.arguments, err, out, c.want)
 		}
 	}
-	time.Sleep(time.Second) // time for a move that must not come
+	time.Sleep(time.Second) // gives an unwanted move time to happen
 	e.unnoticed(t, "garbage on the admin socket")
 	e.single(t, "garbage on the admin socket", 0)
 	if s := owner.Status(t); s.Stalls > 0 || len(s.Degraded) > 0 {
@@ -97,7 +99,8 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// A VIP that a host has as an address of its own is not taken there, and the status says why; nor is that address taken off.
+// The VIP is configured by mistake as an address that host a already has. No host may take it over or remove it, and both must report
+// why. Once the administrator removes the address, it must work as a VIP.
 func ownAddress(t *testing.T, proxy *viplab.Proxy) {
 	const ip = "192.0.2.77"
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{ip}}}})

@@ -17,6 +17,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// This file has the scenarios with network faults between two edge hosts. The "owner" is the host that holds the virtual IP address (VIP).
+
 func linkDown(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -34,7 +36,8 @@ func linkDown(t *testing.T, proxy *viplab.Proxy) {
 	e.came(t, "the link was down", 1)
 }
 
-// While the cut lasts nobody can know better; after it there is one owner at once, and the client knows which.
+// The owner's cable drops all frames, but the link stays up. Neither host can tell who is isolated, so both hold the VIP.
+// After the repair, only the new owner may keep it, and the client's neighbor cache must point to that host.
 func cutAndHeal(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -44,7 +47,7 @@ func cutAndHeal(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "the other one has the VIP, too", func() bool { return e.has(other) })
 	e.recovered(t, "a silent cut")
 	if !e.has(owner) {
-		t.Error("the owner that is cut off gave its addresses away: nobody could take them")
+		t.Error("the isolated owner released its addresses, although it knew of no host that could take them")
 	}
 	e.mark(t)
 	e.LAN.Heal(t, owner.Namespace, viplab.Interface)
@@ -55,17 +58,17 @@ func cutAndHeal(t *testing.T, proxy *viplab.Proxy) {
 	e.came(t, "the cut is healed", 0)
 }
 
-// What the hosts say to each other is lost, and ARP is not: the owner is seen, and stays.
+// A firewall blocks heartbeats and gossip, but not ARP. The other host must see through ARP that the VIP is still in use, and not take it.
 func blocked(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
 	walls := viplab.Both(t, owner, other, viplab.Heartbeats)
-	netns.Eventually(t, viplab.WaitTimeout, "both miss each other", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "each host considers the other dead", func() bool {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
-	time.Sleep(2 * time.Second) // time for a move that must not come
+	time.Sleep(2 * time.Second) // gives an unwanted move time to happen
 	for _, w := range walls {
 		w.Dropped(t)
 	}
@@ -80,16 +83,16 @@ func blocked(t *testing.T, proxy *viplab.Proxy) {
 	if now := e.Settled(t); now != owner {
 		t.Errorf("%s has the VIP after the heal, want %s", now.Name, owner.Name)
 	}
-	time.Sleep(time.Second) // likewise
-	e.single(t, "and pass again", 0)
+	time.Sleep(time.Second) // gives an unwanted move time to happen
+	e.single(t, "heartbeats pass again", 0)
 }
 
-// onSwitch is a pair on cables that can be bad.
+// startPairOnSwitch starts two hosts on a simulated switch that can drop, duplicate and delay frames.
 func onSwitch(t *testing.T, proxy *viplab.Proxy) *edge {
 	t.Helper()
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), Switch: true})
 	for _, h := range e.Hosts {
-		// The switch is part of this process, which has no real-time scheduler: on a busy machine it carries nothing for a while.
+		// Slow down failure detection. The switch runs in the test process, which a busy machine can stall for a while.
 		h.Settings = append(h.Settings, "heartbeat: 200ms", "misses: 5")
 	}
 	e.Start(t)
@@ -100,8 +103,8 @@ func end(h *viplab.Host) netns.End {
 	return netns.End{Namespace: h.Namespace, Interface: viplab.Interface}
 }
 
-// The other host hears nothing of the owner, not even its answer to a probe. It must take the VIP, for the owner may be
-// dead; the owner hears that, and gives it up.
+// All frames from the owner to the other host are lost, including ARP replies. The other host must assume that the owner is dead, and
+// take the VIP. The owner still receives frames and gives the VIP up, so exactly one host must end up with it.
 func oneWay(t *testing.T, proxy *viplab.Proxy) {
 	e := onSwitch(t, proxy)
 	owner := e.Settled(t)
@@ -115,7 +118,7 @@ func oneWay(t *testing.T, proxy *viplab.Proxy) {
 	time.Sleep(2 * time.Second) // time for the other one to take the VIP
 	netns.Eventually(t, viplab.WaitTimeout, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
 	e.Switch.Set(end(owner), end(other), netns.Fault{})
-	e.taken(t, e.Settled(t), "the cable is whole")
+	e.taken(t, e.Settled(t), "the cut is repaired")
 }
 
 func lossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
@@ -126,7 +129,7 @@ func lossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	e.mark(t)
 	e.Switch.Set(end(owner), end(other), bad)
 	e.Switch.Set(end(other), end(owner), bad)
-	time.Sleep(5 * time.Second) // time for a move that must not come
+	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
 	e.single(t, "a fifth is lost and a fifth comes twice", 0)
 	old := uint64(0)
 	for _, d := range other.Status(t).Detectors[0].Detectors {
@@ -135,13 +138,13 @@ func lossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	if old == 0 {
 		t.Error("no duplicate was seen: the fault took no effect")
 	}
-	// And a planned move through it.
+	// A planned move must also work over this link.
 	owner.StopVIP(t)
 	e.taken(t, other, "a stop over a bad cable")
 	e.came(t, "a stop over a bad cable", 1)
 }
 
-// Other processes want all of the CPU: nothing moves.
+// The VIP must not move while other processes saturate the CPU.
 func busy(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
@@ -157,7 +160,7 @@ func busy(t *testing.T, proxy *viplab.Proxy) {
 		})
 	}
 	e.mark(t)
-	time.Sleep(5 * time.Second) // time for a move that must not come
+	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
 	e.single(t, "eight processes want the CPU", 0)
 	for _, h := range e.Hosts {
 		for _, p := range h.Status(t).Detectors {
@@ -168,8 +171,8 @@ func busy(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// Hosts that save public addresses have none of IPv4 but the VIP, whose prefix says what network it is in. It is as good as another:
-// neighbours are answered, the strictest setting of ARP included, a planned move cuts nobody, and the administrator's routes stay.
+// To save public addresses, hosts may have no IPv4 address except the VIP, which is then configured with a prefix length.
+// ARP must still work, even with arp_ignore=2. A planned move must break no connection, and the hosts must keep their default routes.
 func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
@@ -228,7 +231,8 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// A VIP without a prefix needs an address of the host in its network. Where none has one nobody takes it, and the status says why.
+// A VIP without a prefix length works only on a host that has its own address in the VIP's subnet.
+// Hosts without such an address must not take the VIP, and their status must explain why.
 func nobodyCouldAnswer(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String()}}},
@@ -252,6 +256,6 @@ func nobodyCouldAnswer(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("%s has the VIP, want the one with an address", owner.Name)
 	}
 	able.Namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(able.Number), 24))
-	netns.Eventually(t, viplab.WaitTimeout, "the VIP is let go when the address is lost",
+	netns.Eventually(t, viplab.WaitTimeout, "the VIP is released when the address is lost",
 		func() bool { return len(e.kernel.Holders(viplab.Web4())) == 0 })
 }

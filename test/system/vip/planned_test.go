@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// Nobody is refused, and open connections go on, through a move, a drain and a stop.
+// testPlannedMoves moves the virtual IP address (VIP) from its owner to the other host in every planned way.
+// No request may fail, open connections must survive, and some host must hold the VIP at every moment.
 func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	for _, c := range []struct {
@@ -61,7 +62,7 @@ func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// Each host in turn is drained by its stop, gets a new proxy and a new process; nobody notices.
+// Each host in turn restarts its VIP process and nginx. Stopping the VIP process hands the VIP over, so no request may fail.
 func rollingRestart(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("preemptDelay: 100ms")})
 	e.Start(t)
@@ -77,8 +78,8 @@ func rollingRestart(t *testing.T, proxy *viplab.Proxy) {
 	e.gapless(t, "a rolling restart")
 }
 
-// The VIP goes from host to host in any order, the next move at any distance from the one before, while proxies are upgraded. No
-// client waits in vain, and what is open goes on, wherever it was opened.
+// The VIP moves between three hosts in random order and at random intervals. In the first half, connections that were opened on any
+// host must survive. In the second half, nginx is upgraded between moves. No request may fail.
 func anyPath(t *testing.T, proxy *viplab.Proxy) {
 	const moves, upgradeEvery, most = 30, 4, 200 * time.Millisecond
 	random := seed.Rand(t)
@@ -86,7 +87,8 @@ func anyPath(t *testing.T, proxy *viplab.Proxy) {
 	for _, h := range e.Hosts {
 		h.Upgradable = true
 	}
-	e.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999") // each is used again soon, while a host remembers it
+	// With so few client ports, a port is reused while an earlier owner still has it in TIME_WAIT.
+	e.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
 	e.Start(t)
 	clients := []*viplab.Client{
 		viplab.NewPatientClient(t, e.Client, viplab.Web4(), 2*time.Millisecond, answerLimit),
@@ -96,7 +98,7 @@ func anyPath(t *testing.T, proxy *viplab.Proxy) {
 	owner := e.Settled(t)
 	e.mark(t)
 	move := func() {
-		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // any other
+		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // a random other host
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
 		owner = next
@@ -121,12 +123,13 @@ func anyPath(t *testing.T, proxy *viplab.Proxy) {
 	for _, c := range clients {
 		attempts := c.Finish(t)
 		if d := viplab.Assess(attempts); d.Failed > 0 || d.Attempts == 0 {
-			t.Errorf("%+v, want that nobody notices", d)
+			t.Errorf("%+v, want no failed request", d)
 		}
 	}
 	e.gapless(t, "moves in any order")
 }
 
+// When three hosts start at the same time, exactly one of them must take the VIP.
 func startAtOnce(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
 	for _, h := range e.Hosts {
@@ -141,12 +144,13 @@ func startAtOnce(t *testing.T, proxy *viplab.Proxy) {
 		h.AwaitVIP(t)
 	}
 	owner := e.Settled(t)
-	time.Sleep(2 * time.Second) // time for a second owner that must not come
+	time.Sleep(2 * time.Second) // gives a second host time to take the VIP by mistake
 	e.single(t, "a start at once", 1)
 	e.taken(t, owner, "a start at once")
 }
 
-// The stream process listens on the VIP itself, so the new owner's socket lookup takes its listener for the connection.
+// headgate's TCP proxy binds the VIP itself on every host. After a move, a socket lookup on the new owner therefore finds that
+// listener for the packets of old connections. Those packets must still be passed to the previous owner.
 func processPortMoves(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	port := viplab.Service(model.TCP, viplab.Web4(), 993)

@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// daemonOf talks to a host's VIP process as its daemon would.
+// fakeDaemon returns a client that takes the place of headgate's daemon. The daemon tells a host's VIP process, which manages the
+// virtual IP addresses (VIPs), which routes to pods it must install and whether the cluster's nodes are reachable.
 func daemonOf(t *testing.T, h *viplab.Host) *noderoutes.Client {
 	client, ended := noderoutes.NewClient(h.Socket(), func() {}, slog.New(slog.DiscardHandler)), make(chan error)
 	go func() { ended <- client.Run(t.Context()) }()
@@ -22,7 +23,7 @@ func daemonOf(t *testing.T, h *viplab.Host) *noderoutes.Client {
 	return client
 }
 
-// priorityLowered: the VIP leaves a host that cannot reach the nodes, in spite of nopreempt.
+// The VIP must move away from a host that cannot reach the nodes, even though preemption is turned off. No request may fail.
 func priorityLowered(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -34,14 +35,14 @@ func priorityLowered(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, viplab.WaitTimeout, "the host is no longer down", func() bool { return owner.Status(t).Lowered == "" })
+	netns.Eventually(t, viplab.WaitTimeout, "the host has its normal priority again", func() bool { return owner.Status(t).Lowered == "" })
 }
 
-// manyRoutes: the owner replaces a thousand routes again and again, and neither the other host nor a client notices.
+// The host that holds the VIP replaces 1,000 routes five times. That work must not stall the process, move the VIP or fail a request.
 func manyRoutes(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
-	daemon, term := daemonOf(t, owner), owner.Status(t).VIPs[0].Term
+	daemon, term := daemonOf(t, owner), owner.Status(t).VIPs[0].Term // the term increases with each change of owner
 	for round := range 5 {
 		routes := make([]reach.Route, 1000)
 		for i := range routes {

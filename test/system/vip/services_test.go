@@ -19,12 +19,15 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. Small numbers are the last parts of
+// addresses: 1 is the edge host, 50 to 52 are pods, 120 to 128 are Service addresses from the pool, and 200 and up are clients.
+
 var (
 	pool4, pool6 = viplab.Address4(120), viplab.Address6(120)
-	anyPort      netip.AddrPort
+	anyPort      netip.AddrPort // lets the kernel choose the client's address and port
 )
 
-// single is one host that has a pool and no configured VIP, and pods at 50 to 52.
+// startSingleHost starts one host with an address pool, and the pods 50 to 52.
 func single(t *testing.T, proxy *viplab.Proxy) (*edge, *viplab.Host) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, Pool: true})
 	e.NewPods(t, 50, 51, 52)
@@ -32,7 +35,7 @@ func single(t *testing.T, proxy *viplab.Proxy) (*edge, *viplab.Host) {
 	return e, e.Hosts[0]
 }
 
-// everyKind is TCP and UDP on one port of two addresses.
+// tcpAndUDPServices returns four services on one port: TCP and UDP on v4, then TCP and UDP on v6.
 func everyKind(v4, v6 netip.Addr, port uint16, pods ...int) (all []forward.Service) {
 	for _, ip := range []netip.Addr{v4, v6} {
 		all = append(all, viplab.Service(model.TCP, ip, port, pods...), viplab.Service(model.UDP, ip, port, pods...))
@@ -50,7 +53,7 @@ func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.S
 	return f
 }
 
-// unanswered is for what must never succeed, however long one waits.
+// requireNoResponse fails the test if a connection to the service succeeds within 100 ms.
 func unanswered(t *testing.T, n *netns.Namespace, to forward.Service) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -87,9 +90,10 @@ func hasAddress(t *testing.T, h *viplab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
 
+// testWeightedBackends splits each service between two pods and a backend without pods, whose share of connections must be refused.
 func serviceShares(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
-	for round, refused := range []int{1, 0, 2} { // slots lose and get their peers
+	for round, refused := range []int{1, 0, 2} { // the empty backend changes its position in each round
 		all := everyKind(pool4, pool6, 5000, 50, 51)
 		for i, s := range all {
 			all[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, refused, forward.Share{Weight: 1})
@@ -103,7 +107,7 @@ func serviceShares(t *testing.T, proxy *viplab.Proxy) {
 					seen[f.Pod] = true
 					_ = f.Close()
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
-					seen[anyPort] = true
+					seen[anyPort] = true // the zero address stands for a refused connection
 				}
 				return len(seen) == 3 && figures(t, h, s).Refused > 0
 			})
@@ -114,6 +118,8 @@ func serviceShares(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
+// testPodsChange replaces a service's pods, removes them all, and finally removes services. Established TCP connections must stay on a
+// removed pod, while UDP flows must move. A change of pods may only update the elements of nftables maps, not the rules.
 func servicePodsChange(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	all := everyKind(pool4, pool6, 5000, 50)
@@ -171,7 +177,7 @@ func serviceAffinity(t *testing.T, proxy *viplab.Proxy) {
 		viplab.AddAddresses(t, e.Client, 201+n)
 	}
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
-		// at51 connects from eight clients, and counts those that reach that pod.
+		// clientsAtPod51 sets the affinity timeout and the pods, connects from eight client IPs, and counts how many reach pod 51.
 		at51 := func(timeout time.Duration, pods ...int) (count int) {
 			s := viplab.Service(model.TCP, address(120), 5000, pods...)
 			s.Affinity = timeout
@@ -188,12 +194,14 @@ func serviceAffinity(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "idle clients are spread again", func() bool {
-			time.Sleep(1100 * time.Millisecond) // each try renews the affinity
+			time.Sleep(1100 * time.Millisecond) // outwait the timeout, which each connection resets
 			return at51(time.Second, 50, 51) < 8
 		})
 	}
 }
 
+// testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used.
+// The host has its own listener on port 22. That listener must not be reachable on other pool addresses, or be hidden by a service.
 func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
@@ -211,7 +219,8 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	nobody, everybody := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
 	nobody.Restricted, everybody.Restricted, everybody.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
-	// 192.0.2.128 is in the group of 192.0.2.120.
+	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
+	// The occupied address, 192.0.2.128, is managed in one group with 192.0.2.120, which must work anyway.
 	own := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
 	inward := viplab.Service(model.TCP, pool4, 5003, 1)
@@ -220,7 +229,7 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward, walled})...)
 	e.Settled(t)
 	for _, s := range restricted {
-		// With UDP, the pod then replies to the service's own port.
+		// Use the service's port as the client's port too. The pod's UDP reply is then addressed to the service itself, but must not be denied.
 		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
 		connect(t, e.Client, from, s)
 		netns.Eventually(t, viplab.WaitTimeout, "denied packets are counted", func() bool {
@@ -229,7 +238,8 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 		})
 	}
 	connect(t, stranger, anyPort, everybody)
-	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; add rule inet own in tcp dport 993 drop'")
+	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; "+
+		"add rule inet own in tcp dport 993 drop'")
 	netns.Eventually(t, viplab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
 		unanswered(t, e.Client, walled)
 		out := doctor(t, h)
@@ -256,7 +266,8 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	})
 }
 
-// serviceHost has its pods on a second interface, and a firewall of its own.
+// testHostIntegration uses a host with its own firewall, whose pods are on a second interface. headgate must forward only Service
+// traffic, respect the firewall, survive restarts, and restore the kernel's settings in its cleanup.
 func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	inner, pods, prefix := netns.NewLAN(t), &viplab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
@@ -282,18 +293,19 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	forwardsOnlyServices()
+	// On this interface, the pods see the host's own address. Such a connection cannot survive a failover, so it counts as unprotected.
 	if f := figures(t, h, all[0]); f.Unprotected != 1 {
 		t.Errorf("a connection from the host's address must count as unprotected: %+v", f)
 	}
 
-	// Administrators save all rules, ours included, and load them again.
+	// Administrators often save the whole rule set, including headgate's rules, and load it again.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over",
 		func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
 	forwardsOnlyServices()
 	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
-	netns.Eventually(t, viplab.WaitTimeout, "the firewall keeps its say", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the host's firewall blocks the service", func() bool {
 		unanswered(t, e.Client, all[0])
 		return h.Status(t).Services.Blocked > 0
 	})
@@ -330,7 +342,7 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	e.Serve(t, all...)
 	h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
 	h.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-	for _, s := range direct { // the administrator has made the host a router
+	for _, s := range direct { // once the administrator turns forwarding on, other traffic must be routed too
 		connect(t, e.Client, anyPort, s)
 	}
 }

@@ -1,6 +1,6 @@
-// Package vip tests failover. It injects faults into two or three hosts that run the real binary and nginx in network namespaces, while
-// clients send requests. The tests assert kernel state, the order of events and what the clients saw, but never durations: bench/vip
-// measures those.
+// Package vip tests the failover of virtual IP addresses (VIPs). It injects faults into edge hosts that run the real binary and nginx
+// in network namespaces, while clients send requests. The tests check kernel state, the order of events and the effect on clients.
+// They do not check timings, which bench/vip measures. "Speaker" is another name for the process that manages a host's VIPs.
 package vip
 
 import (
@@ -24,13 +24,13 @@ func TestMain(m *testing.M) {
 	product.Main(m, &headgate)
 }
 
-// TestVIP shares what the hosts serve between its tests.
+// TestVIP generates the proxy's configuration once, and runs all scenarios with it.
 func TestVIP(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "vip")
 	proxy := viplab.Assemble(t, headgate)
-	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // alone: it takes all of the CPU
-	// Alone, too: the cleanup and the requests must fit into the two seconds for which connections are forwarded.
+	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // not parallel, because it saturates the CPU
+	// Not parallel either: its requests must finish within the two seconds for which the new owner forwards old connections.
 	t.Run("connections under way when the speaker is killed", func(t *testing.T) { underWay(t, proxy) })
 	for _, c := range []struct {
 		name string
@@ -93,20 +93,21 @@ func TestVIP(t *testing.T) {
 		{"nobody could answer for the VIP", nobodyCouldAnswer},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel() // most of the time they wait
+			t.Parallel() // the scenarios mostly wait
 			c.test(t, proxy)
 		})
 	}
 }
 
 const (
-	// answerLimit is how long a client waits for an answer. What takes longer hangs, however busy the machine is.
+	// responseTimeout is how long a client waits for a response. It is long enough that a busy machine does not cause a timeout.
 	answerLimit = 10 * time.Second
-	// aftermath is how long clients are still watched after an event.
+	// watchAfterEvent is how long the clients are still observed after an event.
 	aftermath = 300 * time.Millisecond
 )
 
-// edge is a lab with clients.
+// failoverLab is a test network with edge hosts. It records which hosts hold the VIP, and which requests of its clients fail.
+// The VIP has an IPv4 and an IPv6 address. The assertions below cover the time since the last call of beginObservation.
 type edge struct {
 	*viplab.Lab
 	kernel  *viplab.Kernel
@@ -119,7 +120,7 @@ func open(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *edge {
 	c.Binary, c.Proxy = headgate, proxy
 	e := &edge{Lab: viplab.New(t, c)}
 	for _, h := range e.Hosts {
-		// A busy machine's nginx is not a hung one.
+		// Raise the timeout, so that a slow nginx on a busy machine does not count as hung.
 		h.Settings = append(h.Settings, "proxyTimeout: 2s")
 	}
 	e.kernel = e.Watch(t)
@@ -134,7 +135,7 @@ func open(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *edge {
 	return e
 }
 
-// pair is two hosts that share the VIP and leave it where it is, with clients.
+// startPair starts two hosts that share the VIP, and the clients. Preemption is off, so the VIP never moves back by itself.
 func pair(t *testing.T, proxy *viplab.Proxy) *edge {
 	t.Helper()
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
@@ -143,7 +144,7 @@ func pair(t *testing.T, proxy *viplab.Proxy) *edge {
 	return e
 }
 
-// ask starts the clients.
+// startClients starts an IPv4 and an IPv6 client that keep sending requests to the VIP, and begins an observation.
 func (e *edge) ask(t *testing.T) {
 	t.Helper()
 	e.clients = []*viplab.Client{
@@ -154,7 +155,7 @@ func (e *edge) ask(t *testing.T) {
 	e.mark(t)
 }
 
-// served waits until clients of both families are served.
+// awaitClientsServed waits until each client has more than ten successful requests in a row.
 func (e *edge) served(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
@@ -171,7 +172,7 @@ func (e *edge) served(t *testing.T) {
 	}
 }
 
-// mark begins a new look at what clients and kernels notice.
+// beginObservation discards the requests and address changes that were recorded so far.
 func (e *edge) mark(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
@@ -180,15 +181,15 @@ func (e *edge) mark(t *testing.T) {
 	e.marked = e.kernel.Mark(t)
 }
 
-// pause makes the next step come at a random instant within the limit.
+// sleepRandomly sleeps for a random time up to limit.
 func pause(random *rand.Rand, limit time.Duration) {
-	time.Sleep(seed.Duration(random, limit)) // the delay is the input of the test
+	time.Sleep(seed.Duration(random, limit))
 }
 
-// noticed is what the clients have noticed since mark until they are served again.
+// clientImpact waits until the clients are served again, and returns each client's failure statistics for the current observation.
 func (e *edge) noticed(t *testing.T) []viplab.Damage {
 	t.Helper()
-	time.Sleep(aftermath) // no event says that nothing more will happen
+	time.Sleep(aftermath) // gives delayed failures time to appear
 	var all []viplab.Damage
 	for _, c := range e.clients {
 		c.Land(t)
@@ -208,17 +209,17 @@ func (e *edge) noticed(t *testing.T) []viplab.Damage {
 	return all
 }
 
-// unnoticed asserts that no attempt of a client has failed since mark.
+// assertNoRequestFailed checks that the clients have sent requests, and that all succeeded. event names the step in messages.
 func (e *edge) unnoticed(t *testing.T, what string) {
 	t.Helper()
 	for _, d := range e.noticed(t) {
 		if d.Failed > 0 || d.Attempts == 0 {
-			t.Errorf("%s: %+v, want that nobody notices", what, d)
+			t.Errorf("%s: %+v, want no failed request", what, d)
 		}
 	}
 }
 
-// recovered asserts that the clients are served again.
+// assertClientsRecovered tolerates failed requests, but checks that the outage has ended.
 func (e *edge) recovered(t *testing.T, what string) {
 	t.Helper()
 	for _, d := range e.noticed(t) {
@@ -229,7 +230,7 @@ func (e *edge) recovered(t *testing.T, what string) {
 	}
 }
 
-// taken waits until a host alone has both addresses.
+// awaitSoleOwner waits until the given host, and no other, holds the VIP.
 func (e *edge) taken(t *testing.T, by *viplab.Host, what string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
@@ -240,18 +241,18 @@ func (e *edge) alone(h *viplab.Host) bool {
 	return slices.Equal(e.kernel.Holders(viplab.Web4()), one) && slices.Equal(e.kernel.Holders(viplab.Web6()), one)
 }
 
-// has reports whether a host has both addresses, whoever else has.
+// holdsVIP reports whether the host holds the VIP, even if another host holds it too.
 func (e *edge) has(h *viplab.Host) bool {
 	return slices.Contains(e.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(viplab.Web6()), h.Name)
 }
 
-// shares is what the kernels had of the two addresses since mark.
+// ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
 func (e *edge) shares(t *testing.T) []viplab.Shares {
 	t.Helper()
 	return []viplab.Shares{e.kernel.Shares(t, viplab.Web4(), e.marked), e.kernel.Shares(t, viplab.Web6(), e.marked)}
 }
 
-// came asserts that since mark each address came to a host so many times.
+// assertTakeovers checks how many times each address was added to a host.
 func (e *edge) came(t *testing.T, what string, times int) {
 	t.Helper()
 	for _, s := range e.shares(t) {
@@ -262,7 +263,7 @@ func (e *edge) came(t *testing.T, what string, times int) {
 	}
 }
 
-// single asserts that since mark no two hosts had an address at the same time, besides.
+// assertTakeoversWithoutOverlap is like assertTakeovers, and also checks that two hosts never held an address at the same time.
 func (e *edge) single(t *testing.T, what string, times int) {
 	t.Helper()
 	e.came(t, what, times)
@@ -273,7 +274,7 @@ func (e *edge) single(t *testing.T, what string, times int) {
 	}
 }
 
-// gapless asserts that since mark some host had each address at any moment.
+// assertAlwaysOwned checks that some host held each address at every moment.
 func (e *edge) gapless(t *testing.T, what string) {
 	t.Helper()
 	for _, s := range e.shares(t) {
@@ -283,14 +284,14 @@ func (e *edge) gapless(t *testing.T, what string) {
 	}
 }
 
-// known asserts that the client's neighbour cache names the host, and that it is served.
+// awaitClientsServedBy waits until the clients send their packets to the given host, and their requests succeed.
 func (e *edge) known(t *testing.T, h *viplab.Host) {
 	t.Helper()
 	e.client(t, h, viplab.Web4(), viplab.Web6())
 	e.served(t)
 }
 
-// client waits until the client's neighbour cache names the host for the addresses.
+// awaitNeighborEntries waits until the client's neighbor (ARP and NDP) cache maps the addresses to the host's MAC address.
 func (e *edge) client(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
 	t.Helper()
 	mac := h.Namespace.HardwareAddr(t, viplab.Interface).String()
