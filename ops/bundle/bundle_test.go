@@ -28,7 +28,7 @@ import (
 	"headgate/group/gossip"
 )
 
-// unpack gives the files of a bundle by name.
+// unpack extracts a support bundle, and returns the content of each file by name.
 func unpack(t *testing.T, in io.Reader) map[string]string {
 	t.Helper()
 	zipped, err := gzip.NewReader(in)
@@ -68,7 +68,7 @@ func privateKey(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// secretsOf are the texts that must not be in a bundle because of a secret: itself, its lines, and how it is written elsewhere.
+// formsOf returns the forms of a secret that must not appear in a bundle: plain, base64, quoted, and each of its long lines.
 func secretsOf(secret string) []string {
 	list := []string{secret, base64.StdEncoding.EncodeToString([]byte(secret)), strings.Trim(fmt.Sprintf("%q", secret), `"`)}
 	for line := range strings.Lines(secret) {
@@ -79,7 +79,7 @@ func secretsOf(secret string) []string {
 	return list
 }
 
-// fixture is a host full of secrets.
+// hostWithSecrets returns a configuration whose files contain every kind of secret, and the list of these secrets.
 func fixture(t *testing.T) (c config.Config, secrets []string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -114,7 +114,8 @@ users:
   - {name: file, user: {tokenFile: token}}
   - {name: basic, user: {username: admin, password: correct-horse}}
   - {name: key, user: {client-certificate-data: "", client-key-data: `+base64.StdEncoding.EncodeToString([]byte(key))+`}}
-  - {name: exec, user: {exec: {apiVersion: client.authentication.k8s.io/v1, command: get-token, interactiveMode: Never, env: [{name: X, value: secret-of-plugin}]}}}
+  - {name: exec, user: {exec: {apiVersion: client.authentication.k8s.io/v1, command: get-token,
+      interactiveMode: Never, env: [{name: X, value: secret-of-plugin}]}}}
 `)
 	c.Clusters = []config.Cluster{
 		{Name: "blue", Home: true, Kubeconfig: c.Kubeconfig},
@@ -130,7 +131,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	c, secrets := fixture(t)
 	unknownKey := privateKey(t)
 	jwt := "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJoZWFkZ2F0ZSJ9.c2lnbmF0dXJlLXNpZ25hdHVyZQ"
-	// A part that leaks everything, as the worst of our own errors would.
+	// Simulate the worst case: doctor's output leaks all known secrets, plus others that can only be recognized by their shape.
 	leak := []byte(strings.Join(secrets, " ") + "\n" + unknownKey + jwt +
 		"\nAuthorization: Basic YWRtaW46aHVudGVyMg==\nCookie: session=cookie-of-somebody\nheadgate join headgate-join-1.abcdef.0123\npassword=\"of-nobody\"\n")
 	for _, s := range secrets {
@@ -158,7 +159,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 			}
 		}
 	}
-	// What it is for is there, and what is not there is named.
+	// The useful content must still be there, and the manifest must name the files that could not be collected.
 	for name, want := range map[string]string{
 		"version.json": `"version": "v1"`, "config.txt": `vip.notify = ["/usr/local/bin/notify","[secret `,
 		"kubeconfig.txt": "user basic: password [secret ", "nginx.conf": "daemon off;", "files.txt": "default.key",
@@ -187,14 +188,16 @@ func TestHashesTellEqualFromUnequalAndNothingElse(t *testing.T) {
 	s.learn("second-secret")
 	text := string(s.text([]byte("a first-secret, b second-secret, c first-secret")))
 	words := strings.Split(text, ", ")
+	// [2:] skips the labels "a ", "b " and "c ".
 	if words[0][2:] != words[2][2:] || words[0][2:] == words[1][2:] {
 		t.Errorf("%q", text)
 	}
 	if s.hash("first-secret") == other.hash("first-secret") {
-		t.Error("two bundles have one key: a guess can be checked")
+		t.Error("two bundles use the same hash key, so a guessed secret could be verified")
 	}
 }
 
+// After scrubbing in, the text must contain mustKeep and must not contain mustDrop.
 func TestScrubbedTexts(t *testing.T) {
 	for _, c := range []struct{ name, in, keeps, drops string }{
 		{"query", `request: "GET /cart?token=abc&x=1 HTTP/1.1", host: "shop"`, `GET /cart?[secret `, "abc"},
@@ -216,7 +219,7 @@ func TestScrubbedTexts(t *testing.T) {
 	}
 }
 
-// A program writes a secret as its language does.
+// A secret must be found however a program has quoted or encoded it.
 func TestEveryFormOfASecretIsFound(t *testing.T) {
 	const secret = `pä"ss\w<or>d&1 2/3+4%`
 	s := newScrubber()
@@ -235,14 +238,14 @@ func TestEveryFormOfASecretIsFound(t *testing.T) {
 	}
 }
 
-// FuzzScrub: a secret that was learned is in no output, whatever surrounds it, and nothing panics.
+// FuzzScrub checks that a known secret never appears in the output, whatever text surrounds it.
 func FuzzScrub(f *testing.F) {
 	f.Add("a ", "secret-1", " b")
 	f.Add("-----BEGIN PRIVATE KEY-----", "aaaaaaaa", "?")
 	f.Add("password=", "[secret 0", "x")
 	f.Fuzz(func(t *testing.T, before, secret, after string) {
 		secret = strings.TrimSpace(secret)
-		// A text that our own marks are made of cannot be kept out of them.
+		// Skip secrets that could occur by chance inside the placeholder itself.
 		if len(secret) < 16 || strings.Contains("[secret 0123456789abcdef]", secret) {
 			return
 		}

@@ -36,12 +36,12 @@ type Found struct {
 	Err        error
 
 	leaf *x509.Certificate
-	// certificates are those of a PEM file, in its order.
+	// certificates holds all certificates of a PEM file, in file order.
 	certificates []*x509.Certificate
 }
 
-// Read searches files and folders. Certificates and keys in PEM are paired by their public keys, so neither the names of the files nor
-// their order matter. The errors come first, and then the certificates, starting with the one that lasts longest.
+// Read searches files and folders. It pairs PEM certificates and keys by their public keys, so file names and order do not matter. The
+// result has the errors first, followed by the certificates with the latest expiry first.
 func Read(paths []string, stdin io.Reader) []Found {
 	s := &search{}
 	for _, path := range paths {
@@ -64,7 +64,7 @@ func Read(paths []string, stdin io.Reader) []Found {
 // search collects what Read has seen so far.
 type search struct {
 	found, failed []Found
-	// chains, keys and bundles are from PEM files, and wait to be paired.
+	// The certificate chains, private keys and CA bundles from PEM files, which are paired at the end.
 	chains  []Found
 	keys    []keyFile
 	bundles []bundle
@@ -93,7 +93,8 @@ func (s *search) open(path string, read func(source string, r io.Reader)) {
 var errUnknownFormat = errors.New("it is neither Traefik's acme.json nor a certificate or key in PEM; " +
 	"convert other formats first, with openssl pkcs12 -nodes or openssl x509 -inform der")
 
-// readNamed reads a file that the user has named, and so expects to be of use.
+// readNamed reads a file that the user has named explicitly, so an unusable file is an error. A CA bundle is only marked here, because
+// a later file may need it.
 func (s *search) readNamed(source string, r io.Reader) {
 	if err := s.read(source, r); errors.Is(err, errOnlyAuthorities) {
 		s.bundles[len(s.bundles)-1].named = true
@@ -102,7 +103,7 @@ func (s *search) readNamed(source string, r io.Reader) {
 	}
 }
 
-// readInFolder does not complain of the files that a folder of certificates has beside them, such as roots and signing requests.
+// readInFolder reads a file that was found in a folder. It silently skips unrelated files, such as signing requests.
 func (s *search) readInFolder(source string, r io.Reader) {
 	if err := s.read(source, r); err != nil && !errors.Is(err, errUnknownFormat) && !errors.Is(err, errOnlyAuthorities) {
 		s.fail(source, err)
@@ -142,7 +143,7 @@ func (s *search) searchFolder(path string) {
 	}
 }
 
-// walk follows symbolic links. The bound on the depth ends a loop of them.
+// walk reads the certificate files in a folder recursively. It follows symbolic links; the depth limit stops link loops.
 func (s *search) walk(folder string, depth int) {
 	entries, err := os.ReadDir(folder)
 	if err != nil {

@@ -22,7 +22,7 @@ func block(label string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}))
 }
 
-// certificate returns a certificate and its key in PEM. Without a name, it is that of a CA.
+// certificate returns a self-signed certificate that expires in the given number of days, and its key, in PEM. Without names, it is a CA.
 func certificate(t *testing.T, days int, names ...string) (certPEM, keyPEM string) {
 	t.Helper()
 	public, key, _ := ed25519.GenerateKey(rand.Reader)
@@ -58,6 +58,8 @@ func traefikEntry(domain, chain, key string) string {
 		domain, encode([]byte(chain)), encode([]byte(key)))
 }
 
+// certbot keeps all versions in archive/, and links the current one into live/. Whichever path is given, only the current one may be
+// found.
 func TestCertbotsFolder(t *testing.T) {
 	issuer, _ := certificate(t, 900)
 	leaf, key := certificate(t, 60, "a.test")
@@ -105,6 +107,7 @@ func threeLevels(t *testing.T) (root, intermediate, leaf, key string) {
 	return certificates[0], certificates[1], certificates[2], block("PRIVATE KEY", keyDER)
 }
 
+// The chain must be assembled in the right order from separate or unordered files, leaving out unrelated CAs.
 func TestTheFilesOfACommercialCA(t *testing.T) {
 	root, intermediate, leaf, key := threeLevels(t)
 	unrelated, _ := certificate(t, 900)

@@ -7,15 +7,15 @@ import (
 	"headgate/gateway/pki"
 )
 
-// bundle is a file that has only certificates of CAs. Commercial CAs deliver the intermediates in such a file, as ca_bundle.crt.
+// caBundle is a PEM file with only CA certificates. Commercial CAs deliver their intermediates in such a file, for example ca_bundle.crt.
 type bundle struct {
 	source       string
 	certificates []*x509.Certificate
-	// named is set if the user has named the file, and so expects it to be of use.
+	// named is true if the user named the file on the command line, rather than a folder that contains it.
 	named bool
 }
 
-// issuerOf returns the certificate that has signed c, or nil. If there are several, it takes the one that lasts longest.
+// issuerOf returns the certificate that signed c, or nil. Among several, it picks the one that expires last.
 func issuerOf(c *x509.Certificate, candidates []*x509.Certificate) *x509.Certificate {
 	var issuer *x509.Certificate
 	for _, candidate := range candidates {
@@ -51,12 +51,12 @@ func (s *search) completeChain(chain Found) []byte {
 		intermediates = append(intermediates, b.certificates...)
 	}
 	if issuerOf(chain.leaf, intermediates) == nil {
-		return chain.Chain // the daemon decides whether it will do
+		return chain.Chain // The daemon decides later whether the incomplete chain is acceptable.
 	}
 	return chainFrom(chain.leaf, intermediates)
 }
 
-// reportUselessBundles tells the user about a bundle that was named without any certificate that it could belong to.
+// reportUselessBundles reports an error for each explicitly named CA bundle, if no host certificate was found at all.
 func (s *search) reportUselessBundles() {
 	for _, b := range s.bundles {
 		if b.named && len(s.chains) == 0 {

@@ -28,7 +28,8 @@ func (k keyFile) belongsTo(c *x509.Certificate) bool {
 
 var errOnlyAuthorities = errors.New("it holds only certificates of CAs; also name the file with the certificate of your host")
 
-// readPEM takes the chain and the key of a file, which may have either or both.
+// readPEM collects the certificate chain and the private keys of a PEM file. For a file with only CA certificates, it records them as
+// possible intermediates and returns errOnlyAuthorities.
 func (s *search) readPEM(source string, text []byte) error {
 	blocks, err := textfile.Blocks(text)
 	if err != nil {
@@ -41,7 +42,7 @@ func (s *search) readPEM(source string, text []byte) error {
 		switch {
 		case block.Type == "CERTIFICATE":
 			c, err := x509.ParseCertificate(block.Bytes)
-			if err != nil { // it may quote the file
+			if err != nil { // Do not pass the error on, because it may quote the file.
 				return errors.New("it holds a certificate that cannot be read; check it with openssl x509")
 			}
 			chain.Chain = append(chain.Chain, encoded...)
@@ -71,7 +72,8 @@ func (s *search) readPEM(source string, text []byte) error {
 	return nil
 }
 
-// addChain keeps the longest chain of each certificate. certbot, for example, writes it both to cert.pem and to fullchain.pem.
+// addChain keeps only the longest chain for each leaf certificate. certbot, for example, writes the leaf to both cert.pem and
+// fullchain.pem.
 func (s *search) addChain(chain Found) {
 	at := slices.IndexFunc(s.chains, func(known Found) bool { return known.leaf.Equal(chain.leaf) })
 	switch {
@@ -82,7 +84,7 @@ func (s *search) addChain(chain Found) {
 	}
 }
 
-// pair gives each chain its key and its intermediates.
+// pairChainsWithKeys matches each chain with its private key and its intermediates, and reports the chains without a key.
 func (s *search) pair() {
 	s.reportUselessBundles()
 	for _, chain := range s.chains {
@@ -99,7 +101,7 @@ func (s *search) pair() {
 	}
 }
 
-// missingKey names the key that the user has probably meant for a chain.
+// missingKeyError returns the error for a chain without a key. If an unused key was probably meant for it, the error names that file.
 func (s *search) missingKey(chain Found) error {
 	for _, key := range s.keys {
 		isSpare := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })

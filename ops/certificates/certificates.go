@@ -1,5 +1,5 @@
-// Package certificates lists the certificates that are served to clients: when they expire, and which hosts use them. It reads only
-// their public part. The daemon serves it in the API.
+// Package certificates builds the API's list of the certificates that are served to clients: when they expire, and which hosts use
+// them. It never reads private keys.
 package certificates
 
 import (
@@ -17,35 +17,36 @@ import (
 	"headgate/sync/assemble"
 )
 
-// Generated is the ID of the certificate that headgate makes for itself.
+// Generated is the ID of the self-signed default certificate that headgate generates.
 const Generated = "default"
 
-// maxNames bounds the names and the hosts that one certificate lists.
+// maxNames limits each list of names, hosts and listeners in a Certificate.
 const maxNames = 20
 
-// Certificate is one that is served.
+// Certificate describes a served certificate.
 type Certificate struct {
 	// ID is the Secret, "namespace/name", or "default" for the generated certificate.
 	ID string `json:"id"`
-	// NotAfter is left out if the Secret is broken and the proxy keeps what it has.
+	// NotAfter is omitted if the Secret is invalid and the proxy keeps using its previous certificate.
 	NotAfter time.Time `json:"notAfter,omitzero"`
 	Issuer   string    `json:"issuer,omitempty"`
-	// Names are the first 20 of the NameCount that it is valid for, Hosts the first 20 of the HostCount that use it.
+	// Names lists the first 20 DNS names in the certificate, and Hosts the first 20 hosts that use it. The counts are the totals.
 	Names     []string         `json:"names,omitempty"`
 	NameCount int              `json:"nameCount"`
 	Hosts     []model.HostName `json:"hosts,omitempty"`
 	HostCount int              `json:"hostCount"`
-	// Listeners are the first 20 of the ListenerCount of Gateways that use it.
+	// Listeners lists the first 20 Gateway listeners that use the certificate, and ListenerCount is the total.
 	Listeners     []model.ListenerID `json:"listeners,omitempty"`
 	ListenerCount int                `json:"listenerCount,omitempty"`
-	// Default marks the one for names that have no certificate of their own.
+	// Default is true if the certificate is used for hosts that have none of their own.
 	Default  bool            `json:"default"`
 	Problems []admin.Problem `json:"problems,omitempty"`
-	// ACME is set for a name whose certificate is ordered. Its ID is "@acme/" and the name.
+	// ACME is set if headgate orders the certificate itself. The ID is then "@acme/" followed by the hostname.
 	ACME *acme.Managed `json:"acme,omitempty"`
 }
 
-// Use is a certificate and its hosts: enough to sort and search without parsing thousands of them.
+// Use is an unparsed certificate with the hosts and listeners that use it. That is enough for sorting and searching, so only the
+// certificates that are shown need to be parsed.
 type Use struct {
 	certificate *model.Certificate
 	hosts       []model.HostName
@@ -54,7 +55,7 @@ type Use struct {
 	managed     *acme.Managed
 }
 
-// List puts the certificate that expires next first. generatedUntil is when the generated one expires.
+// List returns all certificates, with the earliest expiry first. generatedUntil is the expiry of the generated default certificate.
 func List(m *model.Model, generatedUntil time.Time) []Use {
 	all := m.Certificates
 	defaults := []model.CertificateID{cmp.Or(m.Settings.DefaultCertificate, Generated)}
@@ -82,7 +83,8 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	return uses
 }
 
-// WithManaged adds the names of ACME. Those that are not valid come first, also if they have no certificate yet.
+// WithManaged adds the ACME state to the list, including hostnames that have no certificate yet. Failing orders come first, and then
+// pending ones.
 func WithManaged(uses []Use, managed []acme.Managed) []Use {
 	at := make(map[model.CertificateID]int, len(uses))
 	for i, u := range uses {
@@ -126,7 +128,7 @@ func listenersOf(m *model.Model) map[model.CertificateID][]model.ListenerID {
 	return users
 }
 
-// Text is what a search looks at.
+// Text returns the text that a search is matched against.
 func (u Use) Text() string {
 	words := []string{string(u.certificate.ID)}
 	for _, host := range u.hosts {

@@ -1,6 +1,8 @@
-// Package changes keeps a bounded history of what the daemon applied to the proxy since it started: pushes, and reloads with their
-// reasons. The loop only hands over the bodies that changed; they are compared when somebody asks. The history is in memory, and
-// holds no model and no private key.
+// Package changes keeps a bounded, in-memory history of the changes that the daemon has applied to nginx since it started. A change is
+// either a reload, or a push, which updates objects such as hosts and upstreams in the running workers.
+//
+// For a push, the history stores each changed object's name (its pointer, such as "host/a") and its JSON body before and after. The
+// diff is computed only on request. The history holds neither the routing model nor any private key.
 package changes
 
 import (
@@ -18,17 +20,16 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// The bounds of each of the two lists, of the bodies of one entry, and of the lines about one object.
 const (
-	maxEntries    = 250
-	maxBytes      = 4 << 20
-	maxEntryBytes = 1 << 20
-	maxDetails    = 200
+	maxEntries    = 250     // entries in each of History's two lists
+	maxBytes      = 4 << 20 // stored bodies in each list
+	maxEntryBytes = 1 << 20 // stored bodies of one entry
+	maxDetails    = 200     // diff lines for one object
 )
 
 // Entry is a push, a reload, a reload with the push that needed it, or a change of TCP and UDP ports.
 type Entry struct {
-	// ID rises by one with each entry, and begins again when the daemon starts.
+	// ID increases by one with each entry, and starts over when the daemon restarts.
 	ID     uint64    `json:"id"`
 	Time   time.Time `json:"time"`
 	TookMs float64   `json:"tookMs"`
@@ -37,27 +38,27 @@ type Entry struct {
 	// Reload lists why nginx was reloaded, and Error says why that failed.
 	Reload []plan.Reason `json:"reload,omitempty"`
 	Error  string        `json:"error,omitempty"`
-	// Objects counts what was pushed. Pushes lists the first 50; lists of entries may leave out their details.
+	// Objects is the number of pushed objects, and Pushes lists the first 50. Their details may be omitted in a list of entries.
 	Objects int                 `json:"objects"`
 	Pushes  []diffreport.Change `json:"pushes"`
 }
 
-// record is an Entry and what its details are made from. It is never changed once it is listed.
+// record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
 type record struct {
 	Entry
-	pass     uint64
-	edits    []reconcile.Edit // in the order of Pushes; without bodies where they are not kept
+	pass     uint64           // the pass of the reconcile loop, which links a reload to its push
+	edits    []reconcile.Edit // in the order of Pushes; bodies that were too large are nil
 	bytes    int
-	glossary *diff.Glossary
+	glossary *diff.Glossary // resolves the IDs in the bodies to readable descriptions
 }
 
-// list has the oldest record first.
+// recordList is a bounded list of records, oldest first.
 type list struct {
 	records []*record
 	bytes   int
 }
 
-// add drops the oldest entries above maxEntries, and the oldest details above maxBytes.
+// add appends a record. Beyond maxEntries it drops the oldest record, and beyond maxBytes it drops the oldest records' bodies.
 func (l *list) add(r *record) {
 	if len(l.records) == maxEntries {
 		l.bytes -= l.records[0].bytes
@@ -73,7 +74,7 @@ func (l *list) add(r *record) {
 	}
 }
 
-// takeLast removes and returns the newest record if it is the wanted one.
+// takeLast removes and returns the newest record if wanted accepts it. Otherwise it returns nil.
 func (l *list) takeLast(wanted func(*record) bool) *record {
 	n := len(l.records)
 	if n == 0 || !wanted(l.records[n-1]) {
@@ -91,17 +92,17 @@ type History struct {
 	announce    func(Entry)
 
 	mu sync.Mutex // guards all below
-	// Changes of pods have their own list, so that they do not push out the rarer changes.
+	// Pods change often, so changes of upstreams have their own list and cannot evict the rarer changes.
 	upstreams, others list
 	lastID            uint64
 	glossary          *diff.Glossary
-	generation        string // of the nginx.conf that glossary is for
+	generation        string // the generation of nginx.conf that glossary belongs to
 	streams           []*model.Stream
 	streamsKnown      bool
 }
 
-// New returns an empty history. defaultBody gives the limit of request bodies that is in force where no annotation sets one.
-// announce gets each entry, and that of a reload once more when its push is added; it must not block.
+// New returns an empty history. defaultBody returns the default size limit of request bodies. announce is called with each new entry,
+// and again when a push is merged into a reload's entry; it must not block.
 func New(defaultBody func() int64, announce func(Entry)) *History {
 	return &History{defaultBody: defaultBody, announce: announce}
 }
@@ -120,7 +121,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.announce(e)
 }
 
-// Pushed implements reconcile.Recorder.
+// Pushed implements reconcile.Recorder. A push that follows a reload in the same pass is merged into that reload's entry.
 func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	if p.Objects == 0 {
 		return
@@ -148,6 +149,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 
 func isUpstream(e reconcile.Edit) bool { return strings.HasPrefix(e.Pointer, "upstream/") }
 
+// addEdit records the change of one object. It drops the bodies if they are too large, or if the old body is unknown.
 func (r *record) add(e reconcile.Edit) {
 	action := diffreport.Edit
 	switch {
@@ -159,7 +161,8 @@ func (r *record) add(e reconcile.Edit) {
 	switch {
 	case r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes, e.Existed && e.Before == nil:
 		e.Before, e.After = nil, nil
-	case !isUpstream(e): // those are large, change often and hold no private key: they are redacted when they are read
+	// Upstreams are redacted only when they are read, because they are large, change often and hold no private key.
+	case !isUpstream(e):
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
@@ -167,7 +170,7 @@ func (r *record) add(e reconcile.Edit) {
 	r.edits = append(r.edits, e)
 }
 
-// glossaryOf shares one glossary among the pushes between two reloads.
+// glossaryOf returns the glossary for a push. All pushes between two reloads share one.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
 	if body := h.defaultBody(); h.glossary == nil || h.generation != p.Config.Generation || h.glossary.DefaultBody != body {
 		h.generation = p.Config.Generation
@@ -201,7 +204,7 @@ func (h *History) records(s Selection) []*record {
 	return slices.Clone(h.others.records)
 }
 
-// List returns entries without comparing any bodies, the newest first.
+// List returns the selected entries, newest first, without computing their diffs.
 func (h *History) List(s Selection) []Entry {
 	var entries []Entry
 	for _, r := range h.records(s) {
@@ -213,7 +216,7 @@ func (h *History) List(s Selection) []Entry {
 	return entries
 }
 
-// Text is what a search looks at.
+// Text returns the text that a search is matched against.
 func (e Entry) Text() string {
 	words := []string{e.Error}
 	for _, reason := range e.Reload {
@@ -225,7 +228,7 @@ func (e Entry) Text() string {
 	return strings.Join(words, " ")
 }
 
-// Entry returns one entry with the details that are still kept.
+// Entry returns one entry, with the diffs of the objects whose bodies are still stored.
 func (h *History) Entry(id uint64) (e Entry, found bool) {
 	records := h.records(All)
 	at := slices.IndexFunc(records, func(r *record) bool { return r.ID == id })
@@ -248,7 +251,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 	return e, true
 }
 
-// body finds an object that came or went with this push.
+// body returns the new body of an object in this push, or its old body if the push removed it.
 func (r *record) body(pointer string) []byte {
 	for _, e := range r.edits {
 		switch {

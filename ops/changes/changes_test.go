@@ -15,10 +15,12 @@ import (
 
 func history() *History { return New(func() int64 { return 0 }, func(Entry) {}) }
 
+// editPush returns a push (a live update of nginx) that changes the JSON body of one object, such as "host/a".
 func edit(pointer, before, after string) reconcile.Push {
 	return reconcile.Push{Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}}}
 }
 
+// details returns the diff of the first object in a history entry.
 func details(t *testing.T, h *History, id uint64) string {
 	t.Helper()
 	e, found := h.Entry(id)
@@ -28,6 +30,9 @@ func details(t *testing.T, h *History, id uint64) string {
 	return strings.Join(e.Pushes[0].Details, "\n")
 }
 
+// The first argument of Reloaded and Pushed is the pass of the reconcile loop. The three identical failed reloads must collapse into
+// one entry, and a push must merge with the reload of the same pass only. Entries are shown as ID, reload reasons, object count and
+// error.
 func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h := history()
 	reasons := []plan.Reason{plan.NewProfile}
@@ -53,6 +58,7 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	}
 }
 
+// A flood of large upstream changes must evict only older upstream changes, and must stay within the memory limit.
 func TestPodsDoNotPushOutOtherChanges(t *testing.T) {
 	h := history()
 	h.Pushed(0, edit("host/a", `{}`, `{"hsts":true}`))
@@ -92,6 +98,7 @@ func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
 	}
 }
 
+// The first call sets the baseline and the second changes nothing. Only the third, which enables retries on the TCP port, adds an entry.
 func TestPorts(t *testing.T) {
 	h, same := history(), &model.Stream{Transport: model.UDP}
 	for _, retry := range []bool{false, false, true} {

@@ -9,10 +9,15 @@ import (
 	"headgate/ops/diff"
 )
 
-// The bounds of an entry about ports. A line may list source ranges.
-const maxPorts, maxPortLines, maxPortLine = 50, 50, 200
+// These limits bound the size of a history entry about ports.
+const (
+	maxPorts     = 50  // changed ports in one entry
+	maxPortLines = 50  // lines of details for one port
+	maxPortLine  = 200 // bytes in one line, which may be a long list of source ranges
+)
 
-// Ports records how the TCP and UDP ports differ from those of the last call. They are not a part of the pushed state.
+// RecordPorts adds a history entry if the TCP and UDP ports (streams) have changed since the previous call. The first call only sets
+// the baseline. Ports need their own method because they are not part of the state that is pushed to nginx.
 func (h *History) Ports(now time.Time, streams []*model.Stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -44,7 +49,7 @@ func (h *History) Ports(now time.Time, streams []*model.Stream) {
 	h.announce(e)
 }
 
-// without compares pointers: a stream keeps its own while it does not change.
+// without returns the streams that are not in others. It compares pointers, because an unchanged stream keeps its pointer.
 func without(streams, others []*model.Stream) []*model.Stream {
 	drop := make(map[*model.Stream]bool, len(others))
 	for _, s := range others {

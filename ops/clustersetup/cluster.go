@@ -51,7 +51,7 @@ type Cluster struct {
 	report  io.Writer
 }
 
-// New sends no request yet. The methods of Cluster write their report to w, one line for each object.
+// New returns a Cluster without sending any request. Its methods write a progress report to w, with one line for each object.
 func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
 	c := &Cluster{admin: rest.CopyConfig(admin), report: w}
 	c.admin.Timeout = requestTimeout
@@ -66,12 +66,13 @@ func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
 	return c, nil
 }
 
-// say ignores errors, because a closed terminal must not leave the cluster half prepared.
+// reportf prints a line such as "created    Role shop/headgate-edge". It ignores write errors, because a closed terminal must not
+// leave the cluster half prepared.
 func (c *Cluster) say(verb, format string, args ...any) {
 	_, _ = fmt.Fprintf(c.report, "%-10s %s\n", verb, fmt.Sprintf(format, args...))
 }
 
-// Apply creates what is missing. It is safe to run it again, also after it has failed.
+// Apply creates or updates the objects of the plan. It is safe to run again, even after a failure.
 func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	c.warnAboutVersions(ctx)
 	objects, err := plan.roleObjects()
@@ -121,7 +122,7 @@ func (p Plan) Manifest(command string) ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("encode %s: %w", describe(class), err)
 		}
-		if class.GetKind() == "GatewayClass" { // kubectl would fail on an unknown kind
+		if class.GetKind() == "GatewayClass" { // Print it as a comment, because kubectl would fail if the CRD is not installed.
 			text = []byte("# If the CRDs of Gateway API are installed, also apply:\n# " +
 				strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n# ") + "\n")
 			documents[len(documents)-1] += string(text)
@@ -170,7 +171,8 @@ func controllerField(kind string) string {
 	return "controller"
 }
 
-// applyClasses never changes an existing class: it may be the default class, or belong to another controller.
+// applyClasses creates the IngressClass and the GatewayClass. It never changes an existing class, which may be the default class or
+// belong to another controller.
 func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 	for _, class := range plan.classes() {
 		stored, err := c.createIfMissing(ctx, class)
@@ -218,8 +220,9 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 	return nil
 }
 
-// applyPolicy only warns if the cluster has no admission policies, because headgate has to write statuses there too. Companions are
-// optional, so the right to write them is never granted without its limit.
+// applyPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies, that
+// is only a warning, because headgate must still write statuses. The exception is the policy for companions (NodePort Services that
+// headgate creates): that feature is optional, so its permission is never granted without the policy.
 func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
 	switch {
@@ -254,7 +257,7 @@ func (c *Cluster) overwrite(ctx context.Context, o *unstructured.Unstructured) e
 	return nil
 }
 
-// createIfMissing returns the object as the cluster has it.
+// createIfMissing creates an object unless it exists, and returns the new or the existing object.
 func (c *Cluster) createIfMissing(ctx context.Context, o *unstructured.Unstructured) (*unstructured.Unstructured, error) {
 	stored, err := c.get(ctx, o)
 	if err != nil {
@@ -306,7 +309,7 @@ func describe(o *unstructured.Unstructured) string {
 	return o.GetKind() + " " + o.GetNamespace() + "/" + o.GetName()
 }
 
-// failure returns nil if err is nil.
+// objectError adds the action and the object to an error. It returns nil if err is nil.
 func failure(action string, o *unstructured.Unstructured, err error) error {
 	return withAdvice(action+" "+describe(o), err)
 }

@@ -16,7 +16,8 @@ const hostSecretType = "headgate.io/host"
 // that Secret exists, so deleting it revokes this host and no other.
 func HostSecret(account rbac.Account, host string) string { return account.Name + "-host-" + host }
 
-// bindToHost keeps an existing Secret, because the host uses its previous token until it gets the new kubeconfig.
+// bindToHost ensures that a host's Secret exists, and returns the reference with which to bind a token to it. An existing Secret is
+// kept, because the host uses its previous token until it gets the new kubeconfig.
 func (c *Cluster) bindToHost(ctx context.Context, account rbac.Account, host string) (*authenticationv1.BoundObjectReference, error) {
 	secret, err := c.createIfMissing(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "v1", "kind": "Secret", "type": hostSecretType,

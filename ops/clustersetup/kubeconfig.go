@@ -26,8 +26,9 @@ const ContextName = "headgate"
 
 const verifyTimeout = 5 * time.Second
 
-// Kubeconfig creates a token, and returns a kubeconfig for the edge hosts. server is the URL of the API server; "" chooses one.
-// With a host, the token can be revoked by itself; "" makes one for all hosts. Earlier tokens stay valid.
+// Kubeconfig creates a ServiceAccount token, and returns a kubeconfig for the edge hosts (the machines that run headgate).
+// If host is set, the token can be revoked for that host alone; otherwise it is meant for all hosts. server is the URL of the API
+// server, or "" to choose one automatically. Earlier tokens stay valid.
 func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, server string, lifetime time.Duration) ([]byte, error) {
 	cluster, err := c.serverForEdge(ctx, server)
 	if err != nil {
@@ -93,7 +94,7 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 			c.say("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", own)
 		}
 	}
-	// The administrator's CA is that of the proxy, or there is none.
+	// Fetch the cluster's CA if the administrator's kubeconfig has none, or has the CA of Rancher's proxy.
 	if changed := cluster.Server != own.String(); admin.Insecure || changed && (rancher || len(admin.CAData) == 0) {
 		cluster.CertificateAuthorityData, err = c.rootCA(ctx)
 	}
@@ -117,7 +118,8 @@ func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
 	return []byte(published.Data["ca.crt"]), nil
 }
 
-// verify tries the new credentials. No response is only a warning, because the edge hosts may reach a server that this machine cannot.
+// verify tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that this
+// machine cannot.
 func (c *Cluster) verify(ctx context.Context, cluster *api.Cluster, token string) error {
 	client, err := kubernetes.NewForConfig(&rest.Config{
 		Host: cluster.Server, BearerToken: token, Timeout: verifyTimeout,

@@ -80,12 +80,12 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	return nil
 }
 
-// subtract returns the permissions of rules that others do not list, as one rule for each resource. A wildcard equals only itself, so
-// the result may contain too much, but never too little.
+// subtract returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded, so the
+// result may contain too much, but never too little.
 func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 	var rest []rbacv1.PolicyRule
 	for _, rule := range rules {
-		if len(rule.NonResourceURLs) > 0 { // headgate needs none
+		if len(rule.NonResourceURLs) > 0 { // headgate's own roles have no such rules, so there is nothing to compare them with.
 			rest = append(rest, rule)
 		}
 		for _, group := range rule.APIGroups {
@@ -214,8 +214,8 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 	return nil
 }
 
-// LimitedTo returns the namespaces to which an account is limited today. The result is empty if it has no roles yet, or may read the
-// whole cluster.
+// LimitedTo returns the namespaces to which an account is currently limited. The result is empty if it has no roles yet, or may read
+// the whole cluster.
 func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
 	grants, err := c.grantsOf(ctx, account)
 	if bindsRole(grants, account.SecretsRole()) || bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole()) {
