@@ -14,42 +14,44 @@ import (
 )
 
 const (
-	// longestPeriod is that of client-go's own recorder: half of what the API server keeps Events for by default (--event-ttl).
+	// The API server deletes Events after a while (--event-ttl), so the Event of a lasting problem is refreshed periodically.
+	// maxRefreshPeriod is half of the default TTL, the same period that client-go's event recorder uses.
 	longestPeriod = 30 * time.Minute
-	// shortestPeriod bounds what a server that forgets sooner can make us write.
+	// minRefreshPeriod limits the write rate if the API server has a very short TTL.
 	shortestPeriod = 5 * time.Minute
 
 	eventsDenied = `may not create or patch events: add to the ClusterRole of headgate's ServiceAccount: ` +
 		`{apiGroups: ["events.k8s.io"], resources: [events], verbs: [create, patch]}`
 )
 
-// sighting is an Event as the API server had it when it last answered.
+// storedEvent is the state of an Event according to the API server's last response. The zero value means unknown.
 type sighting struct {
-	count int       // how often it was observed, as in its series
-	last  time.Time // when it was last observed
+	count int       // series.count, or 1 for an Event without a series
+	last  time.Time // series.lastObservedTime, or else eventTime
 }
 
-// doubt forgets what is known of Events, because another leader may have written them since.
+// forgetStoredState is called when this host becomes the leader, because another leader may have changed the Events in the meantime.
 func (n *notes) doubt() {
 	for _, one := range n.current {
 		one.seen = sighting{}
 	}
 }
 
-// missed notes that an Event written at a time is gone. If the server drops Events sooner than we repeat them, the period is shortened. A
-// deletion of many at once counts only once.
+// recordExpiredEvent is called when an Event has vanished before its refresh. If it lasted no longer than about one refresh period,
+// the period is halved. Other Events that vanished with it are too old for the halved period, so they do not halve it again.
 func (n *notes) missed(written, now time.Time) {
 	if now.Sub(written) <= n.period+n.period/4 {
 		n.period = max(n.period/2, shortestPeriod)
 	}
 }
 
-// eventJobs are the Events that are to be written now, new ones first, and when the next is due. It is called with w.mu held.
+// eventJobs returns the Event writes that are due, new Events before refreshes, and the time of the next refresh. The caller must hold
+// w.mu.
 func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
 	return w.eventJobsOf(now, func(*note) bool { return true })
 }
 
-// eventJobsOf is eventJobs for some of the notes.
+// eventJobsMatching is like eventJobs, but only for the Events that wanted accepts.
 func (w *Writer) eventJobsOf(now time.Time, wanted func(*note) bool) (jobs []job, next time.Time) {
 	var repeated []job
 	for _, one := range w.notes.current {
@@ -72,7 +74,7 @@ func (w *Writer) eventJobsOf(now time.Time, wanted func(*note) bool) (jobs []job
 	return append(jobs, repeated...), next
 }
 
-// earlier takes a zero time for none.
+// earlier returns the earlier of two times, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
@@ -84,7 +86,8 @@ func (w *Writer) eventJob(one *note, times int) job {
 	if one.name == "" {
 		one.name = "event " + one.namespace() + "/" + one.eventName()
 	}
-	// A Problem that came back is counted, unless another host wrote its Event and so has counted it.
+	// A recurrence increments the Event's count. Skip that for a Warning that this host has never written, because the previous leader
+	// has already counted it.
 	returned := times > 1 && one.reported < times && (one.reported > 0 || one.kind == corev1.EventTypeNormal)
 	known := one.seen
 	return job{
@@ -107,7 +110,7 @@ func (w *Writer) eventJob(one *note, times int) job {
 	}
 }
 
-// writeEvent makes the API server have the Event, observed lately.
+// writeEvent creates the Event, or refreshes it if it already exists. known is its last known state.
 func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known sighting, returned bool) (sighting, error) { //nolint:revive // flag-parameter: a property of the problem
 	if known.count > 0 {
 		seen, err := w.repeatEvent(ctx, event, known.count+1)
@@ -122,7 +125,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known si
 	if !apierrors.IsAlreadyExists(err) {
 		return seen, err
 	}
-	// A former leader wrote it, or this host before a restart. A recent one need not be repeated.
+	// A previous leader created the Event, or this host did before a restart. Read it, and refresh it only if it is old or has recurred.
 	seen, err = w.patchEvent(ctx, event, map[string]any{})
 	if apierrors.IsForbidden(err) {
 		return w.anotherEvent(ctx, event, err)
@@ -146,12 +149,12 @@ func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (sighti
 	seen := sighting{1, event.EventTime.Time}
 	_, err := w.config.Client().EventsV1().Events(event.Namespace).Create(ctx, event, metav1.CreateOptions{FieldManager: fieldManager})
 	if err == nil || apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
-		return seen, nil // or the namespace is gone, or on its way
+		return seen, nil // a deleted or terminating namespace needs no Event, so that counts as a success
 	}
 	return sighting{}, fmt.Errorf("creating Event %s/%s: %w", event.Namespace, event.Name, err)
 }
 
-// repeatEvent reports that an Event was observed once more; the API server keeps it for another while then.
+// refreshEvent updates an Event's count and time, which restarts its TTL.
 func (w *Writer) repeatEvent(ctx context.Context, event *eventsv1.Event, count int) (sighting, error) {
 	seen, err := w.patchEvent(ctx, event, map[string]any{
 		"series": eventsv1.EventSeries{Count: int32(min(count, 1<<20)), LastObservedTime: metav1.NowMicro()}, //nolint:gosec // bounded
@@ -162,7 +165,8 @@ func (w *Writer) repeatEvent(ctx context.Context, event *eventsv1.Event, count i
 	return seen, err
 }
 
-// patchEvent changes an Event and gives what it is then. An empty change reads it, which the role may not allow otherwise.
+// patchEvent patches an Event and returns its new state. An empty patch serves to read the Event, because headgate's role does not
+// allow "get".
 func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change map[string]any) (sighting, error) {
 	if err := wait(ctx, w.events); err != nil {
 		return sighting{}, err
@@ -181,12 +185,13 @@ func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change m
 		seen = sighting{max(1, int(now.Series.Count)), now.Series.LastObservedTime.Time}
 	}
 	if local := time.Now(); seen.last.After(local) {
-		seen.last = local // by the clock of another host
+		seen.last = local // another host with a faster clock wrote that time
 	}
 	return seen, nil
 }
 
-// anotherEvent is for roles that may create Events and not patch them: one more each period, with the same name on every host.
+// createPeriodicEvent is the fallback if the role may create Events but not patch them. It creates one new Event per refresh period,
+// under a name that is the same on every host.
 func (w *Writer) anotherEvent(ctx context.Context, event *eventsv1.Event, denied error) (sighting, error) {
 	w.patchless.Do(func() {
 		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead", "advice", eventsDenied, "err", denied)

@@ -12,7 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// Limits of the CRDs.
+// Size limits that the Gateway API CRDs impose on a status.
 const (
 	maxConditions = 8
 	maxParents    = 32
@@ -27,7 +27,7 @@ const (
 	reasonPending       = string(gatewayv1.GatewayReasonPending)
 )
 
-// gatewayStatus has the status fields of EdgePolicy and of all kinds of Gateway API. Each kind uses some of them.
+// gatewayStatus is the union of the status fields of all Gateway API kinds and of headgate's EdgePolicy. Each kind uses only some of them.
 type gatewayStatus struct {
 	Conditions           []metav1.Condition               `json:"conditions"`
 	SupportedFeatures    []gatewayv1.SupportedFeature     `json:"supportedFeatures"`
@@ -40,7 +40,7 @@ type gatewayStatus struct {
 	ObservedGeneration   *int64                           `json:"observedGeneration"`
 }
 
-// listenerStatus always writes supportedKinds, which older CRDs require.
+// listenerStatus is like gatewayv1.ListenerStatus, but never omits supportedKinds, which older CRDs require.
 type listenerStatus struct {
 	Name           gatewayv1.SectionName      `json:"name"`
 	SupportedKinds []gatewayv1.RouteGroupKind `json:"supportedKinds"`
@@ -48,10 +48,11 @@ type listenerStatus struct {
 	Conditions     []metav1.Condition         `json:"conditions"`
 }
 
-// statusEntry is what one controller says about one parent of a route, or one ancestor of a policy.
+// statusEntry is one controller's entry in the parents of a route's status, or in the ancestors of a policy's status.
 type statusEntry struct {
 	entryFields
-	// raw is the entry as it was read. It is written back as it is, with the fields of newer releases.
+	// raw is the JSON from which the entry was decoded. An unchanged entry is written back from raw, which preserves fields of newer
+	// Gateway API releases.
 	raw json.RawMessage
 }
 
@@ -76,20 +77,21 @@ func (e *statusEntry) MarshalJSON() ([]byte, error) {
 	return json.Marshal(e.entryFields)
 }
 
-// subject is the reference of an entry with the defaults of the CRD.
+// normalizedRef returns the entry's parent or ancestor reference with the CRD's defaults filled in, so that references can be compared.
 func (e *statusEntry) subject() gatewayv1.ParentReference {
 	ref := *cmp.Or(e.Parent, e.Ancestor, &gatewayv1.ParentReference{})
 	ref.Group, ref.Kind = cmp.Or(ref.Group, new(gatewayv1.Group(gatewayv1.GroupName))), cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))
 	return ref
 }
 
-// merger lays our part of a status over the observed one.
+// statusMerger merges headgate's desired status (want) into an object's current status (have). It preserves what other controllers
+// have written.
 type merger struct {
-	controllers []string
+	controllers []string // the controller names that belong to headgate
 	now         metav1.Time
 }
 
-// changes returns the fields of a merge patch; none if the status is as it should be.
+// changedFields returns the status fields for a JSON merge patch. The result is empty if the status is already correct.
 func (m merger) changes(have, want *gatewayStatus) map[string]any {
 	fields := map[string]any{}
 	compare := func(name string, have, want any) {
@@ -113,7 +115,7 @@ func (m merger) changes(have, want *gatewayStatus) map[string]any {
 	return fields
 }
 
-// ownCondition reports whether the specification leaves this type to the controller of the object.
+// isOwnCondition reports whether headgate, as the object's controller, is responsible for this condition type.
 func ownCondition(name string) bool {
 	return slices.Contains([]string{
 		conditionAccepted, conditionProgrammed, conditionResolvedRefs, "Conflicted", "PartiallyInvalid", "OverlappingTLSConfig",
@@ -121,7 +123,8 @@ func ownCondition(name string) bool {
 	}, name)
 }
 
-// conditions keeps the order, the conditions of others, and the transition times of those whose status stays.
+// mergeConditions sets the wanted conditions, and removes our other ones. It preserves the order and other controllers' conditions. A
+// condition keeps its transition time if its status is unchanged.
 func (m merger) conditions(have, want []metav1.Condition) []metav1.Condition {
 	out := slices.DeleteFunc(append([]metav1.Condition{}, have...), func(c metav1.Condition) bool {
 		return ownCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
@@ -137,7 +140,7 @@ func (m merger) listeners(have, want []listenerStatus) []listenerStatus {
 	var out []listenerStatus
 	for _, l := range want {
 		l.Conditions = m.conditions(conditionsOfListener(have, l.Name), l.Conditions)
-		l.SupportedKinds = append([]gatewayv1.RouteGroupKind{}, l.SupportedKinds...)
+		l.SupportedKinds = append([]gatewayv1.RouteGroupKind{}, l.SupportedKinds...) // encode an empty list as [], not as null
 		out = append(out, l)
 	}
 	return out
@@ -150,7 +153,7 @@ func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName
 	return nil
 }
 
-// entries updates ours in their places, drops those that are stale, and appends new ones while there is room.
+// mergeEntries updates our entries in place, removes those that are no longer wanted, and appends new ones up to limit.
 func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
 	out = []statusEntry{}
 	want = slices.Clone(want)

@@ -26,14 +26,16 @@ import (
 )
 
 const (
+	// kindInfrastructure is the pseudo-kind with which a Gateway's Service is put into the work queue.
 	kindInfrastructure = "Service of Gateway"
 	serviceSuffix      = "-headgate"
 	servicesDenied     = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
-	// serviceNotWritten is the Reason of the Event on the Gateway.
+	// serviceNotWritten is the reason of the Event that a Gateway gets if its Service cannot be written.
 	serviceNotWritten problem.Reason = "ServiceNotWritten"
 )
 
-// gatewayService is a Service without a selector that leads to the addresses of a Gateway.
+// gatewayService describes the Service that headgate maintains for a Gateway with spec.infrastructure. The Service has no selector.
+// Its EndpointSlices point to the Gateway's addresses, which are outside the cluster.
 type gatewayService struct {
 	owner               metav1.OwnerReference
 	labels, annotations map[string]string
@@ -41,7 +43,8 @@ type gatewayService struct {
 	addresses           []netip.Addr
 }
 
-// serviceKey shortens and hashes a name that a Service cannot have.
+// serviceKey returns the key of a Gateway's Service, normally "NAME-headgate". If that is not a valid Service name, it uses a
+// shortened name with a hash.
 func serviceKey(gateway snapshot.Key) snapshot.Key {
 	name := gateway.Name + serviceSuffix
 	if len(validation.IsDNS1035Label(name)) > 0 {
@@ -51,12 +54,13 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 	return snapshot.Key{Namespace: gateway.Namespace, Name: name}
 }
 
-// compareServices queues the Gateways whose Service or EndpointSlices have changed. g.lock is held.
+// enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
+// caller must hold g.lock.
 func (g *gatewayWriter) compareServices(old, next *snapshot.Snapshot) {
 	check := func(service snapshot.Key) {
 		if gateway, found := g.owners[service]; found {
 			if g.services[gateway] != nil {
-				g.services[gateway] = nil
+				g.services[gateway] = nil // forget the last write, so that the next sync compares with the cluster
 			}
 			g.enqueue(object{kindInfrastructure, gateway})
 		}
@@ -81,9 +85,10 @@ func (g *gatewayWriter) compareServices(old, next *snapshot.Snapshot) {
 	})
 }
 
-// wantedService returns nil unless the Gateway is accepted and has spec.infrastructure.
+// wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
+// has an accepted listener.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, s *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
-	if s == nil || s.Shadow {
+	if s == nil || s.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
 	}
 	if s.UID == "" || s.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(s.Status.Conditions, conditionAccepted) {
@@ -130,7 +135,8 @@ func plainMap[K, V ~string](in map[K]V) map[string]string {
 	return out
 }
 
-// addPort leaves out a listener that is not accepted: its port may be that of the host's SSH server.
+// addPort adds the port of an accepted listener. A rejected listener is skipped, because its port may belong to something else on the
+// host, such as the SSH server.
 func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condition) {
 	port := corev1.ServicePort{Protocol: corev1.ProtocolTCP, Port: l.Port, TargetPort: intstr.FromInt32(l.Port)}
 	if l.Protocol == gatewayv1.UDPProtocolType {
@@ -142,6 +148,8 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 	}
 }
 
+// syncService creates, updates or deletes the Service of the Gateway with this key. It reports permanent failures as a problem of the
+// Gateway.
 func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
 	if parentsUnread(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
 		return nil
@@ -158,7 +166,7 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	var err error
 	gateway := g.kinds[gatewayapi.KindGateway].Find(d.Snapshot, key)
 	switch {
-	case gateway == nil: // the garbage collector follows the owner reference
+	case gateway == nil: // Kubernetes deletes the Service through its owner reference
 	case want != nil && !reflect.DeepEqual(want, last):
 		err = g.writeService(ctx, serviceKey(key), want)
 	case want == nil && (wasOurs || status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil):

@@ -20,27 +20,29 @@ import (
 )
 
 const (
-	// pendingGrace is how long the holder of a VIP may lag before the status says so.
-	pendingGrace              = 2 * time.Second
+	// pendingGrace is how long the host that serves a Gateway's address may take to confirm a change. Only after that does the status
+	// show the Gateway as Pending.
+	pendingGrace = 2 * time.Second
+	// Bounds of the interval at which that host is asked for its confirmation.
 	shortestPoll, longestPoll = 25 * time.Millisecond, 5 * time.Second
-	// freeRewrites is how often a status that somebody else has changed is restored without delay.
+	// undelayedRewrites is how many times a status that another writer has changed is restored immediately. Later rewrites back off.
 	freeRewrites = 3
 )
 
-// progress is what is remembered about the status of one object.
+// statusHistory is the writer's state for the status of one Gateway API object or EdgePolicy.
 type progress struct {
 	uid     string
-	wasOurs bool
-	pending time.Time // since when Programmed is not confirmed
+	wasOurs bool      // headgate has been the object's controller
+	pending time.Time // when the wait for a confirmation of Programmed began; zero if confirmed
 
-	// Of the last write.
-	wanted        [sha256.Size]byte
-	before, after string // resource versions
+	// The remaining fields describe the last write.
+	wanted        [sha256.Size]byte // hash of the desired status
+	before, after string            // the object's resourceVersion
 	at            time.Time
-	rewrites      int // of the same status in a row
+	rewrites      int // how many times in a row the same status had to be written again
 }
 
-// delay slows down a fight with another writer.
+// rewriteDelay returns how long to wait before writing the same status again. The backoff slows down a conflict with another controller.
 func (p *progress) delay(now time.Time) time.Duration {
 	if p.rewrites < freeRewrites {
 		return 0
@@ -48,6 +50,8 @@ func (p *progress) delay(now time.Time) time.Duration {
 	return p.at.Add(retry.Backoff{Initial: time.Second, Max: longestRetry}.Delay(p.rewrites - freeRewrites)).Sub(now)
 }
 
+// syncStatus updates the status of one object, and maintains its statusHistory. If requeueAfter is not zero, the object must be synced
+// again after that time.
 func (g *gatewayWriter) syncStatus(ctx context.Context, d *Desired, o object) (again time.Duration, err error) {
 	seen := g.config.Observed(o.kind, o.key)
 	g.lock.Lock()
@@ -67,10 +71,11 @@ func (g *gatewayWriter) syncStatus(ctx context.Context, d *Desired, o object) (a
 	return again, err
 }
 
+// updateStatus compares the status that the watch has observed with the desired status, and writes the difference.
 func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, seen *snapshot.Observed, p *progress) (again time.Duration, err error) {
 	built := g.kinds[o.kind].Find(d.Snapshot, o.key)
 	if built == nil || built.Metadata().UID != seen.UID || built.Metadata().Generation != seen.Generation {
-		return 0, nil // the loop has not applied this version yet
+		return 0, nil // the desired status was not computed from this generation yet
 	}
 	if seen.ResourceVersion == p.before && p.before != p.after && time.Since(p.at) < callTimeout {
 		return callTimeout, nil // the watch has not shown the last write yet
@@ -79,10 +84,11 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, 
 	if err := json.Unmarshal(seen.Status, have); err != nil {
 		return 0, fmt.Errorf("decoding the status: %w", err)
 	}
-	// Addresses that come from the previous home cluster are not in the status until they are written here.
+	// A Gateway's address allocation is stored in its status, so do not write a status that was computed from outdated addresses.
+	// The exception is Carried: after a move from another cluster, the addresses are not in this cluster's status until we write them.
 	gateway, isGateway := built.(*snapshot.Gateway)
 	if isGateway && !gateway.Status.Carried && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
-		return 0, nil // the addresses in the status count, and the loop has not seen them yet
+		return 0, nil
 	}
 	want := g.wanted(d, o)
 	if want != nil {
@@ -96,7 +102,7 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, 
 		setDefault(&p.pending, time.Now())
 		waited := time.Since(p.pending)
 		again = min(shortestPoll+waited/4, longestPoll)
-		// No host serves an address before it stands in the status.
+		// Wait briefly instead of writing Pending. But write new addresses at once, because no host serves an address until it is in the status.
 		if waited < pendingGrace && equality.Semantic.DeepEqual(have.Addresses, want.Addresses) {
 			return again, nil
 		}
@@ -109,7 +115,7 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, 
 	return max(again, delay), err
 }
 
-// writeStatus patches the fields, unless that is known to be in vain or has to wait.
+// writeStatus patches the changed fields. It skips the write if it is known to have no effect, and returns a delay if it must back off.
 func (g *gatewayWriter) writeStatus(
 	ctx context.Context, o object, seen *snapshot.Observed, want *gatewayStatus, fields map[string]any, p *progress,
 ) (delay time.Duration, err error) {
@@ -122,7 +128,7 @@ func (g *gatewayWriter) writeStatus(
 	now := time.Now()
 	if wanted == p.wanted {
 		if seen.ResourceVersion == p.after {
-			return 0, nil // an older CRD has dropped fields
+			return 0, nil // unchanged since our write, so an older CRD must have pruned the differing fields
 		}
 		if delay := p.delay(now); delay > 0 {
 			return delay, nil
@@ -155,7 +161,8 @@ func (g *gatewayWriter) writeStatus(
 	return 0, nil
 }
 
-// patch writes on top of the version that was looked at and of no other, and returns the new resource version.
+// patchObjectStatus patches the status, and returns the new resourceVersion. It fails with a conflict if the object has changed since
+// it was observed.
 func (g *gatewayWriter) patch(ctx context.Context, o object, seen *snapshot.Observed, fields map[string]any) (string, error) {
 	body, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": seen.UID, "resourceVersion": seen.ResourceVersion}, "status": fields})
 	if err != nil {
@@ -169,7 +176,7 @@ func (g *gatewayWriter) patch(ctx context.Context, o object, seen *snapshot.Obse
 		SetHeader("Accept", "application/json").Body(body).Do(ctx)
 	text, err := result.Raw()
 	if err != nil {
-		return "", fmt.Errorf("writing the status: %w", result.Error()) // which has the API server's message
+		return "", fmt.Errorf("writing the status: %w", result.Error()) // unlike err, result.Error has the API server's message
 	}
 	var written metav1.PartialObjectMetadata
 	if err := json.Unmarshal(text, &written); err != nil {

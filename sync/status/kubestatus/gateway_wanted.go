@@ -15,7 +15,8 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// wanted returns our part of the status of an object, or nil if the object is not ours.
+// desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. That includes a
+// "shadowed" Gateway, which headgate serves during a migration while the old controller still writes its status.
 func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
 	want := &gatewayStatus{}
 	all := d.Gateways
@@ -64,7 +65,8 @@ func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
 
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
-// addressesOf adds the hosts' addresses for a Gateway that has none of its own.
+// gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) shares the addresses that
+// are published for Ingresses, or else uses those of the edge hosts.
 func (g *gatewayWriter) addressesOf(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
 	if !s.OnHosts {
 		return s.Status.Addresses
@@ -99,7 +101,9 @@ func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) 
 	return ips
 }
 
-// withdrawn returns the status for an object that is not ours, or nil to leave it alone.
+// withdrawnStatus returns the status for an object that headgate does not serve, or nil to leave the status unchanged.
+// A route or policy loses headgate's entries. A Gateway or ListenerSet that was ours returns to "Waiting for controller", unless
+// another controller is now responsible.
 func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, p *progress) *gatewayStatus {
 	switch o := o.(type) {
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
@@ -119,7 +123,7 @@ func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have 
 	default:
 		return &gatewayStatus{}
 	}
-	// The addresses stay, so that a Gateway gets them again when a class that was deleted by mistake comes back.
+	// Keep the addresses, so that the Gateway gets them back if its GatewayClass was deleted by mistake and is restored.
 	want := &gatewayStatus{Addresses: have.Addresses}
 	for _, name := range []string{conditionAccepted, conditionProgrammed} {
 		want.Conditions = append(want.Conditions, metav1.Condition{
@@ -129,20 +133,24 @@ func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have 
 	return want
 }
 
+// hasController reports whether the Gateway with this key exists and refers to an existing GatewayClass.
 func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
 	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
 	return found && g.kinds[gatewayapi.KindGatewayClass].Find(s, snapshot.Key{Name: string(gateway.Spec.GatewayClassName)}) != nil
 }
 
-// parentsUnread reports whether an object may look foreign only because its parent cannot be read.
+// parentsUnread reports whether GatewayClasses, Gateways or ListenerSets are installed but cannot be read. An object may then wrongly
+// appear not to be ours.
 func parentsUnread(s *snapshot.Snapshot) bool {
 	return slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
 		return u.Cause != snapshot.NotInstalled && object{kind: u.Kind}.urgent()
 	})
 }
 
-// confirm turns each Programmed=True into Pending unless the holders of the addresses confirm it, and reports whether all are
-// confirmed. What the status says of this generation already is not asked again: a failover must not rewrite statuses.
+// confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. In want, it changes each
+// unconfirmed Programmed=True to False with the reason Pending. It reports whether all were confirmed.
+// It does not ask again about a condition that is already True for this generation and these addresses, so a failover causes no status
+// writes.
 func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have, want *gatewayStatus) bool {
 	var answer *programmed.Answer
 	confirmed := true

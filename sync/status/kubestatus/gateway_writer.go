@@ -18,45 +18,49 @@ import (
 )
 
 const (
-	// gatewayWritesPerSecond gives 5,000 routes their first status in 15 s.
+	// gatewayWritesPerSecond is high enough to write the first status of 5,000 routes in 15 s.
 	gatewayWritesPerSecond = 300
 	gatewayWriteBurst      = 500
-	// longestGatewayRetry is also how long a role that was just granted may go unnoticed.
+	// longestGatewayRetry limits the backoff after failures, and so the time until a newly granted role takes effect.
 	longestGatewayRetry = 30 * time.Second
 )
 
-// object names what is to be looked at: the status of an object, or with kindInfrastructure the Service of a Gateway.
+// workItem identifies an object whose status must be synced. With the kind kindInfrastructure, it stands for the Service of a Gateway
+// instead.
 type object struct {
 	kind string
 	key  snapshot.Key
 }
 
-// urgent objects have workers of their own, because traffic waits for the addresses of Gateways.
+// isParentKind reports whether the item is a Gateway, GatewayClass or ListenerSet. These have a separate queue, because no traffic
+// flows until a Gateway's address is in its status.
 func (o object) urgent() bool {
 	return o.kind == gatewayapi.KindGateway || o.kind == gatewayapi.KindGatewayClass || o.kind == gatewayapi.KindListenerSet
 }
 
 type objectQueue = workqueue.TypedRateLimitingInterface[object]
 
-// gatewayWriter writes what belongs to Gateway API, and the status of EdgePolicies. It looks only at objects whose desired or observed state has changed.
+// gatewayWriter writes the statuses of Gateway API objects and EdgePolicies, and the Services of Gateways, while this host is the
+// leader. It syncs only objects whose desired or observed state has changed.
 type gatewayWriter struct {
 	*Writer
 	kinds   map[string]snapshot.Kind
-	changed chan struct{} // capacity 1: a signal, not a queue
-	all     atomic.Bool   // everything has to be looked at
+	changed chan struct{} // wakes dispatch; capacity 1, so signals coalesce
+	all     atomic.Bool   // the next dispatch must queue every object
 	limiter flowcontrol.RateLimiter
-	logged  *tries
-	// current is what the workers write. They never see a state that dispatch skips, whose changes would not be queued.
+	logged  *tries // only used to log each warning once
+	// current is the desired state that the workers use. They must not read Writer.latest: dispatch may skip a state, and would then not
+	// queue the objects that were written from it.
 	current atomic.Pointer[Desired]
 
-	// Of dispatch.
+	// These fields belong to the dispatch goroutine.
 	urgent, others objectQueue
-	owners         map[snapshot.Key]snapshot.Key // Gateways by the key that their Service would have
+	owners         map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
 
-	lock     sync.Mutex // guards what follows
-	touched  map[object]struct{}
+	lock     sync.Mutex          // guards the fields below
+	touched  map[object]struct{} // objects passed to StatusChanged since the last dispatch
 	progress map[object]progress
-	services map[snapshot.Key]*gatewayService // by Gateway: as last written; nil: to be checked
+	services map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
 }
 
 func newGatewayWriter(w *Writer) *gatewayWriter {
@@ -72,7 +76,7 @@ func newGatewayWriter(w *Writer) *gatewayWriter {
 	return g
 }
 
-// StatusChanged says that Config.Observed has something new about an object. It does not block.
+// StatusChanged tells the Writer that an object's status has changed in the cluster, as returned by Config.Observed. It does not block.
 func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
 	if _, mine := w.leader.state(); mine {
 		g := w.gateways
@@ -116,7 +120,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 	}
 }
 
-// advance makes the newest Desired the current one, and queues what that changes.
+// applyLatest makes the latest desired state the current one, and queues the objects that it affects.
 func (g *gatewayWriter) advance() {
 	next := g.latest.Load()
 	if next.Gateways == nil {
@@ -131,7 +135,7 @@ func (g *gatewayWriter) advance() {
 	}
 	if g.all.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
 		!slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers) {
-		g.compare(nothing, next)
+		g.compare(nothing, next) // queues every object
 	}
 	for o := range g.touched {
 		g.enqueue(o)
@@ -147,7 +151,7 @@ func (g *gatewayWriter) enqueue(o object) {
 	}
 }
 
-// compare is called with g.lock held.
+// enqueueDifferences queues each object that differs between two desired states. The caller must hold g.lock.
 func (g *gatewayWriter) compare(old, next *Desired) {
 	for _, kind := range g.kinds {
 		if kind.HasStatus() {
@@ -201,7 +205,7 @@ func (g *gatewayWriter) drain(ctx context.Context, queue objectQueue) {
 	}
 }
 
-// handle returns when to look again although nothing changes; 0: never.
+// syncItem syncs one item. If requeueAfter is not zero, the item must be synced again after that time, even without a change.
 func (g *gatewayWriter) handle(ctx context.Context, o object) (again time.Duration, err error) {
 	if _, mine := g.leader.state(); !mine || ctx.Err() != nil {
 		return 0, ctx.Err()
@@ -214,9 +218,10 @@ func (g *gatewayWriter) handle(ctx context.Context, o object) (again time.Durati
 	return g.syncStatus(ctx, g.current.Load(), o)
 }
 
+// logFailure logs a missing permission once, and any other error at the third consecutive failure.
 func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
 	switch {
-	case apierrors.IsConflict(err): // the watch is about to show the newer version
+	case apierrors.IsConflict(err): // the watch will soon deliver the newer version
 	case apierrors.IsForbidden(err):
 		advice := "may not patch " + g.kinds[o.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
 		switch o.kind {

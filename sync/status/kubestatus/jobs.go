@@ -12,9 +12,8 @@ import (
 )
 
 const (
-	// batch bounds what is done between two looks at the newest desired state.
-	batch = 50
-	// parallel is how many requests are under way.
+	// batchSize limits the writes that are made before the latest desired state is read again.
+	batch    = 50
 	parallel = 4
 
 	callTimeout  = 10 * time.Second
@@ -22,23 +21,23 @@ const (
 	longestRetry = 2 * time.Minute
 )
 
-// job is one write. Its name stays the same across retries, so that failures can be counted.
+// job is one write of a status or an Event to the API server. Its name stays the same across retries, so that failures can be counted.
 type job struct {
 	name string
 	do   func(context.Context) error
-	// denied says what the role lacks if the API server refuses.
+	// forbiddenAdvice is logged if the API server responds with 403. It names the missing RBAC rule.
 	denied string
-	// anyHost is set for a write that needs no Lease.
+	// anyHost is set if a host may make this write without being the leader.
 	anyHost bool
 }
 
-// tries counts the failures of jobs.
+// writeTracker remembers the results of jobs, for retries with backoff and to avoid repeating a write.
 type tries struct {
-	mu       sync.Mutex // guards what follows; jobs run in parallel
-	failed   map[string]failure
-	written  map[string]string // by UID: the resourceVersion that a status write was based on
-	patched  map[string]string // the same for Services
-	reported map[string]bool   // refusals that were logged
+	mu       sync.Mutex         // guards the fields below; jobs run in parallel
+	failed   map[string]failure // by job name
+	written  map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
+	patched  map[string]string  // the same for Services
+	reported map[string]bool    // warnings that were already logged
 }
 
 type failure struct {
@@ -50,7 +49,7 @@ func newTries() *tries {
 	return &tries{failed: map[string]failure{}, written: map[string]string{}, reported: map[string]bool{}}
 }
 
-// due gives the jobs whose time has come, at most a batch, and when to look again.
+// dueJobs returns up to batchSize jobs that are not waiting for a retry, and the earliest time at which one of the others is due.
 func (t *tries) due(jobs []job, now time.Time) ([]job, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,7 +71,7 @@ func (t *tries) due(jobs []job, now time.Time) ([]job, time.Time) {
 	return due, next
 }
 
-// forget drops the failures of what is not wanted any more.
+// pruneFailures forgets the failures of all jobs that are not in the list.
 func (t *tries) forget(jobs []job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,7 +89,7 @@ func (t *tries) forget(jobs []job) {
 	}
 }
 
-// fail notes a failure and gives the time of the next try.
+// recordFailure schedules a job's retry, and returns the number of its consecutive failures.
 func (t *tries) fail(name string, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,7 +106,7 @@ func (t *tries) succeed(name string) {
 	delete(t.failed, name)
 }
 
-// firstTime reports whether a text is new, so that it is logged once.
+// firstTime returns true only on the first call with a given text. Callers use it to log a warning once.
 func (t *tries) firstTime(text string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -118,7 +117,7 @@ func (t *tries) firstTime(text string) bool {
 	return true
 }
 
-// run does jobs, some at a time, and returns when all are done. When this host stops being the leader, it leaves those that need the Lease.
+// runJobs runs the jobs concurrently and waits for them. If this host is no longer the leader, it skips all except the anyHost jobs.
 func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
 	queue := make(chan job)
 	var workers sync.WaitGroup
@@ -137,7 +136,7 @@ func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
 	close(queue)
 	workers.Wait()
 	if len(jobs) > 0 {
-		// Failures have set times since; look again.
+		// Trigger another pass, because failed jobs now have new retry times.
 		w.signal()
 	}
 }
@@ -156,7 +155,7 @@ func (w *Writer) do(ctx context.Context, j job, t *tries) {
 			w.log.Warn("the API server refuses a write", "advice", j.denied, "err", err)
 		}
 	case apierrors.IsConflict(err):
-		// Somebody else was faster; the snapshot will show it in a moment.
+		// Another writer changed the object first. The next snapshot will have the new version.
 		t.fail(j.name, time.Now())
 	default:
 		if times := t.fail(j.name, time.Now()); times == 3 {

@@ -17,14 +17,15 @@ import (
 	"headgate/internal/grace"
 )
 
-// leadership tracks which host writes.
+// leadership tracks which edge host is the leader. The hosts elect it through a Lease, and it writes the statuses and Events.
 type leadership struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	mine     bool
-	led      bool // the last term was ours, and was not lost
-	identity string
+	led      bool   // like isLeader, but stays true when leadership ends because of a shutdown
+	identity string // of the current leader
 }
 
+// state returns the leader's identity, and whether this host is the leader.
 func (l *leadership) state() (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,7 +38,8 @@ func (l *leadership) seen(identity string) {
 	l.identity = identity
 }
 
-// begin is called from a goroutine of its own, perhaps after the term ended: then ctx has ended, too.
+// startLeading marks this host as the leader, and reports whether it did. client-go calls back from a separate goroutine, so
+// leadership may already have ended. ctx is cancelled in that case.
 func (l *leadership) begin(ctx context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +48,7 @@ func (l *leadership) begin(ctx context.Context) bool {
 	return l.mine
 }
 
-// lose notes that a term ended unexpectedly.
+// markLost records that this host has lost the Lease, as opposed to releasing it at shutdown.
 func (l *leadership) lose() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,7 +62,7 @@ func (l *leadership) ledAtStop() bool {
 	return l.led
 }
 
-// end is true if there was a term to end.
+// stopLeading marks this host as a follower, and reports whether it was the leader.
 func (l *leadership) end() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,14 +71,14 @@ func (l *leadership) end() bool {
 	return was
 }
 
-// elect stands for election until ctx ends: a lost term is followed by the next try.
+// runElection takes part in the leader election until ctx is cancelled. After losing the Lease, it tries to acquire it again.
 func (w *Writer) elect(ctx context.Context) {
 	releasing, cancel := grace.After(ctx, releaseGrace)
 	defer cancel()
 	for ctx.Err() == nil {
 		elector, err := w.newElector(releasing.Done())
 		if err != nil {
-			// New has made one with the same values.
+			// This cannot happen, because New has validated the same configuration.
 			panic(fmt.Sprintf("leader election: %v", err))
 		}
 		elector.Run(ctx)
@@ -86,8 +88,8 @@ func (w *Writer) elect(ctx context.Context) {
 	}
 }
 
-// electionConfig returns an election without callbacks. note completes the Lease before each write. report is called when the Lease has a
-// new fault, and with nil when the fault is over.
+// electionConfig returns a client-go election without callbacks. annotate is called on the Lease before each write. report is called
+// when access to the Lease fails in a new way, and with nil when it works again.
 func electionConfig(c Config, note func(*coordinationv1.Lease), report func(error)) leaderelection.LeaderElectionConfig {
 	return leaderelection.LeaderElectionConfig{
 		Lock: &lock{
@@ -105,7 +107,7 @@ func electionConfig(c Config, note func(*coordinationv1.Lease), report func(erro
 	}
 }
 
-// newElector returns an elector that releases the Lease at its end, unless giveUp is closed first.
+// newElector returns an elector that releases the Lease when it stops. Closing giveUp aborts the release.
 func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElector, error) {
 	config := electionConfig(w.config, w.annotateLease, w.logLeaseFault)
 	config.Lock = abortableLock{config.Lock, giveUp}
@@ -160,8 +162,9 @@ func apierrorReason(err error) string {
 	return "unreachable"
 }
 
-// annotateLease adds the served Ingresses without a class, and the freed addresses, to a Lease that is about to be written. A Lease
-// without the first annotation was written by an older release.
+// annotateLease adds state to the Lease that hosts which join later need: the Ingresses that are served although they have no class,
+// and the previous owners of released addresses. The first annotation is always set, so a Lease without it comes from an older
+// release.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	d := w.latest.Load()
 	if d == nil {
@@ -182,7 +185,7 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	}
 }
 
-// leases asks for the client again each time: it may be replaced. note completes what is written.
+// leaseGetter fetches the Kubernetes client anew for each request, because the client may be replaced at any time.
 type leases struct {
 	client func() kubernetes.Interface
 	note   func(*coordinationv1.Lease)
@@ -193,7 +196,7 @@ func (l leases) Leases(namespace string) coordinationv1client.LeaseInterface {
 	return notedLeases{l.client().CoordinationV1().Leases(namespace), l.note}
 }
 
-// notedLeases completes each Lease before it is written.
+// annotatingLeases calls annotate on each Lease before it is written.
 type notedLeases struct {
 	coordinationv1client.LeaseInterface
 	note func(*coordinationv1.Lease)
@@ -211,11 +214,11 @@ func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, op
 	return l.LeaseInterface.Update(ctx, lease, options)
 }
 
-// lock logs the faults that client-go's election would only send to klog.
+// reportingLock passes Lease errors to report. client-go's election would only log them through klog.
 type lock struct {
 	*resourcelock.LeaseLock
 	report   func(error)
-	reported string
+	reported string // the last reported error as "VERB REASON", or "" if the Lease works
 }
 
 // Get implements resourcelock.Interface.
@@ -241,13 +244,14 @@ func (l *lock) Update(ctx context.Context, record resourcelock.LeaderElectionRec
 	return err
 }
 
-// note logs an error, unless it only means that another host was faster.
+// recordResult calls report if a request's result differs from the last reported one. It ignores errors that only mean that another
+// host was faster.
 func (l *lock) note(ctx context.Context, what string, err error) {
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
 	if err == nil && what == "get" && l.reported != "" && l.reported[:3] != "get" {
-		return // a refused write is not over because the read works
+		return // a successful read does not show that a failed write would work now
 	}
 	text := ""
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// These annotations list the keys that were copied from the Gateway. Keys that others add are left alone.
+// headgate creates a Service and EndpointSlices for a Gateway, and copies the labels and annotations of spec.infrastructure to them.
+// These two annotations list the copied keys, so that they can be removed later without touching keys that others have added.
 const (
 	copiedLabels      = "gateway.headgate.io/labels"
 	copiedAnnotations = "gateway.headgate.io/annotations"
@@ -21,6 +22,7 @@ const (
 
 var errForeign = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
 
+// apiObject is a pointer to a Kubernetes object of type T.
 type apiObject[T any] interface {
 	*T
 	metav1.Object
@@ -40,7 +42,8 @@ func ownedBy(o metav1.Object, owner types.UID) bool {
 	return ref != nil && ref.UID == owner
 }
 
-// ensureOwned creates or updates an object of a Gateway. fill sets all but the metadata.
+// ensureOwned creates or updates an object that belongs to a Gateway. setSpec sets the fields that are specific to the object's kind.
+// It returns errNotOwned if an object of that name has a different owner.
 func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, want *gatewayService, fill func(*T)) error {
 	have, err := api.Get(ctx, name, metav1.GetOptions{})
 	missing := apierrors.IsNotFound(err)
@@ -65,6 +68,7 @@ func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T]
 	return err
 }
 
+// copyMetadata replaces the labels and annotations that were previously copied from the Gateway with the current ones.
 func (s *gatewayService) copyMetadata(o metav1.Object) {
 	replace := func(have, want map[string]string, list string) (map[string]string, string) {
 		out := plainMap(have)
@@ -81,7 +85,8 @@ func (s *gatewayService) copyMetadata(o metav1.Object) {
 	o.SetAnnotations(annotations)
 }
 
-// removeOwned deletes an object if it belongs to the owner. One that may not be read was not made by headgate.
+// removeOwned deletes an object if it belongs to the owner. It ignores an object that it may not read, because headgate cannot have
+// created it without that permission.
 func removeOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, owner types.UID) error {
 	have, err := api.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {

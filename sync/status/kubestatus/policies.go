@@ -19,14 +19,17 @@ const (
 
 func keyOfPolicy(s *edgepolicy.Status) snapshot.Key { return s.Object.Key }
 
-// policyStatus returns the status of an EdgePolicy, or nil if the build does not know it.
+// policyStatus returns the status to write for an EdgePolicy, headgate's resource for authentication, rate limits and similar
+// features. It returns nil if the desired state does not contain the policy.
 func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	at, found := slices.BinarySearchFunc(d.Policies, key, func(s *edgepolicy.Status, key snapshot.Key) int { return keyOfPolicy(s).Compare(key) })
 	if !found {
 		return nil
 	}
 	s := d.Policies[at]
+	// Users counts the objects that reference the policy
 	want := &gatewayStatus{Users: new(s.Users), ObservedGeneration: new(s.Object.Generation)}
+	// addCondition appends a condition that is True with the given message, or False if fault is set.
 	add := func(name string, fault problem.Problem, message string) *metav1.Condition {
 		c := metav1.Condition{Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: s.Object.Generation}
 		if fault.Reason != "" {
@@ -57,8 +60,8 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	return want
 }
 
-// readyCondition sums up the other conditions for tools such as Flux and Argo CD. It repeats the first one that is false, or else the first
-// one that is unknown.
+// readyCondition summarizes the other conditions for tools such as Flux and Argo CD. It copies the first condition that is False, or
+// else the first that is Unknown. Otherwise it is True.
 func readyCondition(others []metav1.Condition, generation int64) metav1.Condition {
 	for _, status := range []metav1.ConditionStatus{metav1.ConditionFalse, metav1.ConditionUnknown} {
 		for _, c := range others {

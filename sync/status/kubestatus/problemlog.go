@@ -7,18 +7,19 @@ import (
 	"headgate/internal/sorted"
 )
 
-// maxLines bounds what one pass logs. Ten thousand Problems at once usually have one cause.
+// maxLines limits how many new and how many resolved problems one call of Observe logs. Thousands of simultaneous problems usually
+// have a single cause.
 const maxLines = 100
 
-// ProblemLog writes Problems to the log when they begin and when they end. It works for any source, on every host. It is not
-// goroutine-safe: the loop owns it.
+// ProblemLog logs problems (mistakes that headgate has found in objects) when they appear and when they are resolved. Unlike Events,
+// it works on every host, and also for objects from manifest files. It is not safe for concurrent use.
 type ProblemLog struct {
 	log  *slog.Logger
 	last []problem.Problem
 	seen map[problem.Problem]struct{}
 }
 
-// NewProblemLog makes an empty one; nil discards.
+// NewProblemLog returns a ProblemLog that writes to log. A nil logger discards the output.
 func NewProblemLog(log *slog.Logger) *ProblemLog {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -26,14 +27,14 @@ func NewProblemLog(log *slog.Logger) *ProblemLog {
 	return &ProblemLog{log: log, seen: map[problem.Problem]struct{}{}}
 }
 
-// concern identifies a Problem apart from its message.
+// problemIdentity identifies a problem regardless of its message.
 type concern struct {
 	object problem.Object
 	field  string
 	reason problem.Reason
 }
 
-// concernOf leaves out the object's line in its file, which moves with every edit above it.
+// identityOf ignores the file and line of a named object, because the line changes with every edit above it.
 func concernOf(p problem.Problem) concern {
 	c := concern{p.Object, p.Field, p.Reason}
 	if c.object.Name != "" {
@@ -42,7 +43,7 @@ func concernOf(p problem.Problem) concern {
 	return c
 }
 
-// Observe takes the Problems of a pass in: all there are, not only new ones.
+// Observe takes the complete list of current problems, and logs the differences from the previous call.
 func (l *ProblemLog) Observe(problems []problem.Problem) {
 	if sorted.EqualSlices(problems, l.last) {
 		return
@@ -66,7 +67,7 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 	ended := 0
 	for p := range l.seen {
 		if _, still := concerns[concernOf(p)]; still {
-			continue // its message may have changed, which was logged above
+			continue // if only its message has changed, that was logged above
 		}
 		if ended++; ended <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))

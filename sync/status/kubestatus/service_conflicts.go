@@ -12,26 +12,26 @@ import (
 	"headgate/internal/retry"
 )
 
-// Two controllers that both feel responsible for a Service would overwrite each other's status several times a second. The writer
-// notices that it writes the same status again and again, waits longer each time, and reports the other controller.
+// If two controllers both consider a LoadBalancer Service theirs, they would overwrite each other's status several times per second.
+// The Writer notices when it keeps writing the same status. It then backs off, and reports the conflict as a problem.
 const (
-	// freeWrites are not delayed, so that a status which somebody has cleared by hand is restored at once.
+	// undelayedWrites is the number of writes before the backoff starts. So a status that was cleared by hand is restored at once.
 	freeWrites = 3
-	// firstPause follows the last free write. It doubles with each further write, up to longestPause.
+	// The backoff starts at firstPause, and doubles with each write up to longestPause.
 	firstPause   = 10 * time.Second
 	longestPause = 5 * time.Minute
-	// settleTime is how long nothing must contest a status before its writes are forgotten.
+	// settleTime is how long a status must stay correct before its write count is forgotten.
 	settleTime = time.Minute
 )
 
-// rewrites counts how often the same status was written to one Service.
+// rewriteRecord counts how often the same status was written to one Service.
 type rewrites struct {
-	addresses, direct []netip.Addr
+	addresses, direct []netip.Addr // the written addresses, and those of them that use direct server return
 	count             int
-	written           time.Time // of the last write
-	// settled is when the record ends. It is zero while the Service lacks the status.
+	written           time.Time
+	// expiresAt is when the record is deleted. It is zero while the Service's status is wrong.
 	settled time.Time
-	problem problem.Problem // zero until a write is held back
+	problem problem.Problem // zero until the backoff starts
 }
 
 func (r *rewrites) isAbout(addresses, direct []netip.Addr) bool {
@@ -51,7 +51,8 @@ func (w *Writer) noteWrite(uid string, addresses, direct []netip.Addr) {
 	r.written = time.Now()
 }
 
-// nextWrite returns when a status that the Service lacks may be written; zero means at once. It is called with w.mu held.
+// nextWriteTime returns the earliest time at which this status may be written, or zero for immediately. If the write must back off, it
+// also records the conflict. The caller must hold w.mu.
 func (w *Writer) nextWrite(service *snapshot.Service, addresses, direct []netip.Addr) time.Time {
 	r := w.rewrites[service.UID]
 	if !r.isAbout(addresses, direct) || r.count < freeWrites {
@@ -67,8 +68,8 @@ func (w *Writer) nextWrite(service *snapshot.Service, addresses, direct []netip.
 	return r.written.Add(retry.Backoff{Initial: firstPause, Max: longestPause}.Delay(r.count - freeWrites))
 }
 
-// settleRewrites ends the records of Services that have needed no write for settleTime, and returns when the next one ends. lacking has
-// the UIDs of the Services that need a write. It is called with w.mu held.
+// expireRewriteRecords deletes the records of Services whose status has been correct for settleTime, and returns when the next record
+// expires. needsWrite holds the UIDs of the Services whose status is wrong. The caller must hold w.mu.
 func (w *Writer) settleRewrites(lacking map[string]bool, now time.Time) (next time.Time) {
 	for uid, r := range w.rewrites {
 		switch {
@@ -86,7 +87,7 @@ func (w *Writer) settleRewrites(lacking map[string]bool, now time.Time) (next ti
 	return next
 }
 
-// reportConflicts brings the problems and their Events up to date. It is called with w.mu held.
+// reportConflicts updates the result of Conflicts, and the Events for it. The caller must hold w.mu.
 func (w *Writer) reportConflicts() {
 	var conflicts []problem.Problem
 	for r := range maps.Values(w.rewrites) {
@@ -101,8 +102,8 @@ func (w *Writer) reportConflicts() {
 	}
 }
 
-// Conflicts lists the Services whose status another controller keeps overwriting. Only the host that holds the Lease knows them. The slice
-// is never changed.
+// Conflicts lists the Services whose status another controller keeps overwriting. Only the leader knows about them. The slice is
+// immutable.
 func (w *Writer) Conflicts() []problem.Problem {
 	w.mu.Lock()
 	defer w.mu.Unlock()

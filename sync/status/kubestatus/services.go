@@ -19,9 +19,9 @@ import (
 
 const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: run headgate rbac | kubectl apply -f -"
 
-// serviceJobs writes the addresses and modes that are not in the status yet. Nothing is ever withdrawn: the API server clears the status of a
-// Service that stops being a load balancer.
-// next is when a write that is held back is due, or zero. It is called with w.mu held.
+// serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.Leases), or has the wrong
+// ipMode. It never clears a status, because the API server does that when a Service changes its type.
+// next is when it must be called again for a delayed write, or zero. The caller must hold w.mu.
 func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, next time.Time) {
 	kind, _ := snapshot.KindNamed("Service")
 	t.mu.Lock()
@@ -34,11 +34,11 @@ func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, n
 		}
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
 		addresses := ipam.Addresses(lease.Assigned)
-		direct := d.Direct[lease.Owner.Key]
+		direct := d.Direct[lease.Owner.Key] // the addresses that use direct server return
 		switch {
 		case !found || service.LoadBalancer == nil || has(service.LoadBalancer.Status, addresses, direct):
 		case t.patched[service.UID] == service.ResourceVersion:
-			patched[service.UID] = service.ResourceVersion // the snapshot has not shown it yet
+			patched[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
 		default:
 			lacking[service.UID] = true
 			if due := w.nextWrite(service, addresses, direct); due.After(now) {
@@ -55,9 +55,10 @@ func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, n
 	return jobs, earlier(next, w.settleRewrites(lacking, now))
 }
 
-// has leaves the modes of an adopted status alone, unless direct return needs another.
+// statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. In a status that another controller
+// wrote, it accepts any mode, unless direct server return needs the mode VIP.
 func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
-	if status.Carried {
+	if status.Carried { // the addresses come from a previous cluster, and are not written here yet
 		return false
 	}
 	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
@@ -69,14 +70,16 @@ func sortedCopy(addresses []netip.Addr) []netip.Addr {
 	return slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)
 }
 
-// assign writes on top of the version that was looked at and of no other, so a controller that was faster is not overwritten.
+// writeServiceStatus patches the addresses into a Service's status. It fails with a conflict if the Service has changed since the
+// snapshot, so it never overwrites a faster controller.
 func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, t *tries) error {
 	if err := wait(ctx, w.statuses); err != nil {
 		return err
 	}
 	var status corev1.ServiceStatus
 	for _, a := range addresses {
-		// With the mode VIP, kube-proxy takes the address for one of the node's: it bypasses the edge, and with IPVS drops packets from it.
+		// Prefer the mode Proxy. With VIP, kube-proxy treats the address as local to each node. Traffic from pods then bypasses the gateway,
+		// and with IPVS, nodes drop packets that come from that address.
 		mode := corev1.LoadBalancerIPModeProxy
 		if slices.Contains(direct, a) {
 			mode = corev1.LoadBalancerIPModeVIP

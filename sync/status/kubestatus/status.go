@@ -22,10 +22,12 @@ import (
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory remembers by UID which Ingresses were ours: true while they are, and false until their status has been cleared.
+// servedHistory tracks by UID the Ingresses whose status headgate manages. The value is true while an Ingress is served, and false
+// from when it stops being served until its status has been cleared.
 type servedHistory map[string]bool
 
-// sameServed is true when there is nothing new about Ingresses, as after most passes: then their list is the same slice.
+// sameServed reports whether two desired states have the same Ingresses, served in the same way. That is the usual case, and cheap to
+// check, because an unchanged list of Ingresses is the same slice.
 func sameServed(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
@@ -33,8 +35,8 @@ func sameServed(a, b *Desired) bool {
 	return sorted.EqualSlices(a.Served, b.Served) && maps.Equal(a.Classes, b.Classes)
 }
 
-// update takes a pass in. What is gone from the cluster is forgotten. Both lists are sorted by key, so that each of 10,000
-// Ingresses costs a look into the history and no search.
+// update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.Served are both sorted by key, so it walks
+// them side by side. That matters with 10,000 Ingresses.
 func (h servedHistory) update(d *Desired) {
 	served := d.Served
 	present := 0
@@ -56,7 +58,7 @@ func (h servedHistory) update(d *Desired) {
 	}
 }
 
-// forget takes out what is not among the present ones.
+// removeDeleted removes the entries of all Ingresses that are not in present.
 func (h servedHistory) forget(present []*snapshot.Ingress) {
 	alive := ingressUIDs(present)
 	maps.DeleteFunc(h, func(uid string, _ bool) bool { return !alive[uid] })
@@ -78,7 +80,8 @@ func find(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
 	return sorted[at]
 }
 
-// statusJobs compares what is with what should be. It is called with w.mu held.
+// statusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
+// must hold w.mu.
 func (w *Writer) statusJobs(d *Desired, t *tries) []job {
 	if len(w.addresses)+len(w.ofClass) == 0 || w.ingressesDone {
 		return nil
@@ -101,14 +104,14 @@ func (w *Writer) statusJobs(d *Desired, t *tries) []job {
 			if !sameAddresses(ingress.Published, wanted) {
 				jobs = append(jobs, w.statusJob(ingress, wanted, t))
 			}
-		case w.isOurs(ingress.Published): // it has left our classes, or has moved to one that publishes nothing
+		case w.isOurs(ingress.Published): // no longer served, or its class has no addresses to publish
 			jobs = append(jobs, w.statusJob(ingress, nil, t))
 		case !mine:
 			// Another controller writes the status now, or it is empty.
 			delete(w.served, ingress.UID)
 		}
 	}
-	if len(t.written) > 0 { // which is so only until the snapshot shows what was written
+	if len(t.written) > 0 { // entries exist only briefly, until the snapshot shows the write
 		alive := ingressUIDs(d.Snapshot.Ingresses)
 		maps.DeleteFunc(t.written, func(uid, _ string) bool {
 			_, known := w.served[uid]
@@ -135,7 +138,8 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// The watch may skip the empty status, and show only what the next controller has published, which may be the same.
+			// Forget a cleared Ingress now, instead of waiting to see its empty status. The watch may skip that version, and the next
+			// controller may publish the same addresses, which we must not clear again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)
 			}
@@ -149,8 +153,8 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 	}
 }
 
-// patchStatus writes the addresses on top of the version that was looked at, and of no other: a version or an object that
-// was replaced meanwhile is a conflict.
+// patchStatus writes the addresses into an Ingress's status. It fails with a conflict if the Ingress was changed or recreated since it
+// was read.
 func (w *Writer) patchStatus(ctx context.Context, ingress *snapshot.Ingress, addresses []networkingv1.IngressLoadBalancerIngress) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]string{"uid": ingress.UID, "resourceVersion": ingress.ResourceVersion},
@@ -170,7 +174,7 @@ func (w *Writer) patchStatus(ctx context.Context, ingress *snapshot.Ingress, add
 	return nil
 }
 
-// sameAddresses compares as sets; ports, which some controllers add, do not matter.
+// sameAddresses compares two lists of addresses as sets. It ignores ports, which some controllers add.
 func sameAddresses(a, b []networkingv1.IngressLoadBalancerIngress) bool {
 	return slices.Equal(addressSet(a), addressSet(b))
 }
@@ -191,8 +195,8 @@ func wait(ctx context.Context, limiter flowcontrol.RateLimiter) error {
 	return nil
 }
 
-// clearUnlessSucceeded removes our addresses after this host, which wrote them, has released the Lease. Another host
-// takes it over within two retry periods and a fifth; then the addresses are its own, and stay.
+// clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses,
+// unless another host takes over. With client-go's jitter, a follower acquires the Lease within 2.2 retry periods.
 func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
 	maxWait := w.config.RetryPeriod*22/10 + time.Second
 	ctx, cancel := context.WithTimeout(ctx, maxWait+30*time.Second)
@@ -221,7 +225,7 @@ func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
 	w.log.Info("the addresses were removed: this was the last host", "ingresses", cleared)
 }
 
-// clear removes our addresses from what is there now, which may be newer than the last snapshot.
+// clearStatus removes our addresses from an Ingress. It reads the Ingress again first, because the snapshot may be outdated.
 func (w *Writer) clear(ctx context.Context, seen *snapshot.Ingress) error {
 	if err := wait(ctx, w.statuses); err != nil {
 		return err
@@ -242,7 +246,7 @@ func (w *Writer) clear(ctx context.Context, seen *snapshot.Ingress) error {
 	return w.patchStatus(ctx, snapshot.FromIngress(now), nil)
 }
 
-// awaitSuccessor watches the Lease for another holder.
+// awaitSuccessor polls the Lease, and reports whether another host acquires it within maxWait.
 func (w *Writer) awaitSuccessor(ctx context.Context, maxWait time.Duration) (bool, error) {
 	deadline := time.NewTimer(maxWait)
 	defer deadline.Stop()
