@@ -32,11 +32,12 @@ var (
 	client = netip.MustParsePrefix("2001:db8::100/64")
 )
 
-// lab is two edge hosts without an address of their own but the link-local one, and a client, on one LAN.
+// lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address
+// (rival), and a client. The two hosts start with only their link-local addresses.
 type lab struct {
 	t               *testing.T
 	lan             *netns.LAN
-	ours, rival, us *netns.Namespace // us is the client's side of the network
+	ours, rival, us *netns.Namespace
 }
 
 func newLab(t *testing.T) *lab {
@@ -66,7 +67,7 @@ func open(t *testing.T, n *netns.Namespace) *ndp.Link {
 	return link
 }
 
-// resolve makes the client ask for the VIP.
+// resolveVIP makes the client look up the VIP with Neighbor Discovery, by sending a UDP datagram to it.
 func (l *lab) resolve() {
 	l.t.Helper()
 	err := l.us.Do(func() error {
@@ -83,6 +84,7 @@ func (l *lab) resolve() {
 	}
 }
 
+// clientResolvesTo reports whether the client's neighbor cache maps the VIP to the host n.
 func (l *lab) clientKnows(n *netns.Namespace) bool {
 	return l.us.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
 }
@@ -105,11 +107,12 @@ func TestAnAnnouncementChangesANeighbourAtOnce(t *testing.T) {
 	if !l.clientKnows(l.rival) {
 		t.Fatal("the client learned of the move without an announcement")
 	}
-	announce(t, link) // one: a neighbour that ignored it would ask nobody
+	announce(t, link) // one packet must suffice; the client sends no further solicitation
 	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
 }
 
-// owner probes until somebody answers: on a busy machine the 2 × 20 ms may pass before an answer is read.
+// probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
+// probe's 2 × 20 ms can pass before the reply is read.
 func owner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 	t.Helper()
 	var by net.HardwareAddr
@@ -124,7 +127,8 @@ func owner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 	return by.String()
 }
 
-// questions waits until the rival has heard so many neighbor solicitations for the VIP.
+// expectSolicitations returns a channel that receives nil once the rival has seen count neighbor solicitations for the VIP, or an
+// error after a timeout.
 func (l *lab) questions(count int) <-chan error {
 	l.t.Helper()
 	const solicitation = 135 // RFC 4861 section 4.3
@@ -147,7 +151,7 @@ func (l *lab) questions(count int) <-chan error {
 				heard <- err
 				return
 			}
-			if n >= 78 && b[54] == solicitation && [16]byte(b[62:78]) == vip.As16() {
+			if n >= 78 && b[54] == solicitation && [16]byte(b[62:78]) == vip.As16() { // the ICMPv6 type and the target address
 				count--
 			}
 		}
@@ -165,13 +169,13 @@ func TestProbe(t *testing.T) {
 		t.Errorf("nobody has it, got %s, %t, %v", by, found, err)
 	}
 	if err := <-asked; err != nil {
-		t.Errorf("a second question, as the first may be lost: %v", err)
+		t.Errorf("want two probes, because the first may be lost: %v", err)
 	}
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
 	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
-	// Being the owner ourselves is not an answer.
+	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 128))
 	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
 	if by, found, err = link.Probe(t.Context(), vip); err != nil || found {
@@ -179,7 +183,8 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// The kernel of a dead owner that is asked must not undo what the new owner has announced.
+// A former owner whose process has died may still have the VIP in its kernel. Its reply to a probe must not reach the client, where it
+// would undo the new owner's announcement.
 func TestAProbeChangesNoNeighbour(t *testing.T) {
 	l := newLab(t)
 	link := open(t, l.ours)
@@ -223,7 +228,7 @@ func conflict(t *testing.T, link *ndp.Link) ndp.Conflict {
 	case c := <-link.Conflicts():
 		return c
 	case <-time.After(limit):
-		t.Fatal("no conflict was told")
+		t.Fatal("no conflict was reported")
 		return ndp.Conflict{}
 	}
 }
@@ -232,7 +237,7 @@ func noConflict(t *testing.T, link *ndp.Link) {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
-		t.Errorf("told a conflict: %+v", c)
+		t.Errorf("unexpected conflict: %+v", c)
 	default:
 	}
 }
@@ -247,14 +252,16 @@ func TestConflicts(t *testing.T) {
 	noConflict(t, link)
 
 	link.Watch([]netip.Addr{vip, second})
-	announce(t, link) // our own
+	announce(t, link) // the host's own announcement is no conflict
+	// The rival's probe is no conflict either.
 	if _, _, err := other.Probe(t.Context(), vip); err != nil {
-		t.Fatal(err) // to ask for it claims nothing
+		t.Fatal(err)
 	}
 	l.settle(link, other)
 	noConflict(t, link)
 
-	// Nobody reads, and nothing stops. The kernel drops what it has no room for, so the single one comes first.
+	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
+	// single announcement of the second VIP is sent before the flood.
 	if err := other.Announce(second); err != nil {
 		t.Fatal(err)
 	}
@@ -274,7 +281,8 @@ func TestConflicts(t *testing.T) {
 	noConflict(t, link)
 }
 
-// settle returns when link has heard all that other sent before: the announcement of a marker comes after those.
+// awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival announces a marker address until
+// link sees it, and packets arrive in order.
 func (l *lab) settle(link, other *ndp.Link) {
 	l.t.Helper()
 	marker := netip.MustParseAddr("2001:db8::99")
@@ -308,10 +316,10 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 	if err := link.Announce(vip); !errors.Is(err, ether.ErrNoInterface) {
 		t.Errorf("got %v, want ErrNoInterface", err)
 	}
-	// The reader looks every 100 ms, and must go on looking.
+	// Leave the interface missing for a while, to prove that the link's reader does not give up.
 	time.Sleep(250 * time.Millisecond)
 	l.lan.Join(t, l.ours, iface)
-	// Nothing is sent: the reader itself must find the new interface.
+	// The local link sends nothing here, so its reader must find the new interface on its own.
 	netns.Eventually(t, limit, "a conflict on the new interface", func() bool {
 		announce(t, other)
 		select {
@@ -384,7 +392,7 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 	}
 }
 
-// Each of a thousand addresses that come at once is heard.
+// When a thousand addresses are announced in a burst, the other host must report a conflict for each of them.
 func TestAThousandAnnouncements(t *testing.T) {
 	l := newLab(t)
 	link, other := open(t, l.ours), open(t, l.rival)
@@ -393,7 +401,7 @@ func TestAThousandAnnouncements(t *testing.T) {
 		left[netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 14: byte(i >> 8), 15: byte(i)})] = true
 	}
 	other.Watch(slices.Collect(maps.Keys(left)))
-	for len(left) > 0 { // the kernel drops what it has no room for: an owner announces again
+	for len(left) > 0 { // repeat the announcements that the kernel has dropped
 		for ip := range left {
 			if err := link.Announce(ip); err != nil {
 				t.Fatal(err)
@@ -410,7 +418,8 @@ func TestAThousandAnnouncements(t *testing.T) {
 	}
 }
 
-// Addresses are tentative for a second or two after a link came up, and ndp.Listen fails as long.
+// After an interface comes up, its link-local address is tentative for a second or two, and the NDP library's own Listen would fail.
+// Probes and announcements must work during that time, which the test prolongs with dad_transmits.
 func TestATentativeLinkLocalAddressIsNoHindrance(t *testing.T) {
 	l := newLab(t)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
@@ -434,7 +443,7 @@ func TestATentativeLinkLocalAddressIsNoHindrance(t *testing.T) {
 	}
 }
 
-// The socket hears all interfaces of the host; only ours counts.
+// The raw socket receives the messages of all interfaces, but announcements on another interface must not count as conflicts.
 func TestClaimsOnOtherInterfacesAreNotOurs(t *testing.T) {
 	l, elsewhere := newLab(t), newLab(t)
 	elsewhere.lan.Join(t, l.ours, "eth1")
@@ -443,14 +452,14 @@ func TestClaimsOnOtherInterfacesAreNotOurs(t *testing.T) {
 	for range 20 {
 		announce(t, far)
 	}
-	// Where those arrive, this one arrives after them.
+	// The marker of awaitDelivery arrives after those announcements, so they have been processed when it returns.
 	second := netip.MustParseAddr("2001:db8::11")
 	link.Watch([]netip.Addr{vip, second})
 	l.settle(link, other)
 	noConflict(t, link)
 }
 
-// A host that lost the VIP and still speaks from it claims it too.
+// A host that still sends packets from the VIP causes a conflict too, because its neighbor solicitations have the VIP as their source.
 func TestASolicitationFromTheVIPIsAClaim(t *testing.T) {
 	l := newLab(t)
 	link := open(t, l.ours)

@@ -1,5 +1,5 @@
-// Package nfnetlink is a netlink socket to netfilter that hands messages out one by one, without allocating. The netlink libraries
-// collect a whole listing in memory and wake up for each event, which is too costly for a table of all connections.
+// Package nfnetlink provides a netlink socket for netfilter that passes messages to a callback one by one, without allocating. The
+// usual netlink libraries collect a whole dump in memory and wake up for each event, which is too expensive for the conntrack table.
 package nfnetlink
 
 import (
@@ -19,18 +19,18 @@ import (
 // HeaderBytes is the length of nlmsghdr and nfgenmsg, after which the attributes begin.
 const HeaderBytes = unix.NLMSG_HDRLEN + 4
 
-// Socket belongs to one goroutine at a time, and to the network namespace in which it was opened.
+// Socket is a netlink socket in the network namespace in which it was opened. It is not safe for concurrent use.
 type Socket struct {
 	fd       int
 	sequence uint32
 	buffer   []byte
 }
 
-// Message is a request, an answer or an event. The attributes of a received one are only valid until the callback returns.
+// Message is a request, a response or an event. The attributes of a received message are valid only until the callback returns.
 type Message struct {
 	Type, Flags uint16
 	Family      uint8
-	// Port is the socket whose request caused an event; 0 is the kernel.
+	// Port is the netlink port ID of the socket whose request caused an event, or 0 if the kernel caused it.
 	Port       uint32
 	Attributes Attributes
 }
@@ -47,17 +47,17 @@ func Open() (*Socket, error) {
 // Close releases the socket.
 func (s *Socket) Close() { _ = unix.Close(s.fd) } // nothing is buffered
 
-// Subscribe asks for the events of a mask of groups that pass the filter.
+// Subscribe joins the multicast groups in the bit mask groups. The socket receives only the events that the BPF filter passes.
 func (s *Socket) Subscribe(groups uint32, filter []unix.SockFilter, bufferBytes int) error {
 	if unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferBytes) != nil {
-		_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferBytes) // in a container, as much as is allowed
+		_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferBytes) // without privileges, take the largest size allowed
 	}
 	return errors.Join(
 		unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
 		unix.Bind(s.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}), unix.SetNonblock(s.fd, true))
 }
 
-// Drain hands out waiting events, up to a limit. The error is unix.ENOBUFS if some were lost.
+// Drain calls handle for the pending events, with at most limit reads. It returns unix.ENOBUFS if events were lost.
 func (s *Socket) Drain(limit int, each func(Message)) error {
 	for range limit {
 		n, err := unix.Read(s.fd, s.buffer)
@@ -74,9 +74,9 @@ func (s *Socket) Drain(limit int, each func(Message)) error {
 	return nil
 }
 
-// Wait returns once Drain has something to report, or with an error when ctx ends. It may run beside Drain, but not beside Close.
+// Wait blocks until events are pending, or returns an error when ctx is canceled. It may run concurrently with Drain, but not with Close.
 func (s *Socket) Wait(ctx context.Context) error {
-	// Go's poller wakes up for each event on a descriptor that it knows, so it gets a copy for this call only.
+	// Go's poller wakes up for every event on a registered descriptor. So register a duplicate, and only for the duration of this call.
 	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -89,12 +89,12 @@ func (s *Socket) Wait(ctx context.Context) error {
 		return err
 	}
 	return raw.Read(func(uintptr) bool {
-		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // -1 after an error
+		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // an error yields -1, which also ends the wait
 		return n != 0
 	})
 }
 
-// Do sends a request and hands out its answers; each may be nil. The error is the kernel's unix.Errno.
+// Do sends a request, and calls handle, which may be nil, for each response. If the kernel rejects the request, the error is a unix.Errno.
 func (s *Socket) Do(m Message, each func(Message)) error {
 	order := binary.NativeEndian
 	s.sequence++
@@ -105,13 +105,13 @@ func (s *Socket) Do(m Message, each func(Message)) error {
 		return err
 	}
 	for {
-		n, _, err := unix.Recvfrom(s.fd, s.buffer, unix.MSG_DONTWAIT) // the kernel answers within our calls
+		n, _, err := unix.Recvfrom(s.fd, s.buffer, unix.MSG_DONTWAIT) // the kernel responds synchronously, so this need not block
 		if err != nil {
 			return err
 		}
 		for raw := range split(s.buffer[:n]) {
 			switch answer := parse(raw); {
-			case order.Uint32(raw[8:]) != s.sequence:
+			case order.Uint32(raw[8:]) != s.sequence: // skip the responses to earlier requests
 			case answer.Type == unix.NLMSG_ERROR || answer.Type == unix.NLMSG_DONE:
 				if code := int32(order.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
 					return unix.Errno(-code)
@@ -163,7 +163,7 @@ func Nested(kind uint16, parts ...Attributes) Attributes {
 // Text encodes a string.
 func Text(kind uint16, text string) Attributes { return Attribute(kind, append([]byte(text), 0)...) }
 
-// All lists kinds and values.
+// All iterates over the type and the value of each attribute.
 func (a Attributes) All(yield func(uint16, Attributes) bool) {
 	for len(a) >= unix.NLA_HDRLEN {
 		n := int(binary.NativeEndian.Uint16(a))

@@ -19,8 +19,9 @@ import (
 	"headgate/internal/retry"
 )
 
-// handshake is the client's side of one TCP handshake. It uses a packet socket, because the host's own stack would translate a packet
-// to a service address, and drop a response from an address that the host owns.
+// handshake plays the client in one TCP handshake, to probe a service address through a particular Kubernetes node. It uses a packet
+// socket to bypass the host's network stack. That stack would apply NAT to the SYN, and would drop the response because its source is
+// one of the host's own addresses.
 type handshake struct {
 	conn *packet.Conn
 	node *packet.Addr
@@ -28,7 +29,7 @@ type handshake struct {
 	syn  segment
 }
 
-// openHandshake sends nothing to path.To yet. The caller closes the handshake.
+// openHandshake prepares a handshake, but sends no SYN yet. The caller must close the handshake.
 func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 	link, err := netlink.LinkByName(path.Interface)
 	if err != nil {
@@ -62,7 +63,7 @@ func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 // close resets the handshake, so that the server does not repeat its SYN-ACK.
 func (h *handshake) close() {
 	reset := segment{from: h.syn.from, to: h.syn.to, sequence: h.syn.sequence + 1, flags: resetFlag}
-	_ = h.send(reset.packet()) // without it, the handshake times out
+	_ = h.send(reset.packet()) // if this fails, the server's half-open connection simply times out
 	_ = h.conn.Close()
 	_ = h.port.Close()
 }
@@ -75,7 +76,7 @@ func (h *handshake) send(ipPacket []byte) error {
 	return err
 }
 
-// begin sends the SYN until any response arrives.
+// begin sends the SYN, and repeats it a few times until a response arrives.
 func (h *handshake) begin(ctx context.Context) (response segment, answered bool, err error) {
 	for range attempts {
 		if response, answered, err = h.ask(ctx, func(segment) bool { return true }); answered || err != nil {
@@ -85,7 +86,7 @@ func (h *handshake) begin(ctx context.Context) (response segment, answered bool,
 	return response, answered, err
 }
 
-// ask sends the SYN once, and waits for a response to it for which wanted is true.
+// sendSYN sends the SYN once, and waits for a response that wanted accepts. It returns false after a timeout.
 func (h *handshake) ask(ctx context.Context, wanted func(segment) bool) (segment, bool, error) {
 	if err := errors.Join(ctx.Err(), h.send(h.syn.packet()), h.conn.SetReadDeadline(time.Now().Add(attemptTimeout))); err != nil {
 		return segment{}, false, err
@@ -106,8 +107,8 @@ func (h *handshake) ask(ctx context.Context, wanted func(segment) bool) (segment
 	}
 }
 
-// responseFilter keeps nearly all other traffic of the interface out of the socket. It passes the packets for one destination port
-// whose destination address ends in the same four bytes.
+// responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. It compares the destination port and
+// the last four bytes of the destination address, which are the last four bytes of the IP header in both families.
 func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	header := uint32(ipv6HeaderBytes)
 	if to.Addr().Is4() {
@@ -124,8 +125,8 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	}
 }
 
-// reservePort opens a listening socket that discards all packets. It keeps other programs off the port, and it keeps the kernel from
-// responding to the SYN-ACK with a reset, which would end the handshake.
+// reservePort opens a listening socket on a free port that discards all packets. The socket keeps other programs from using the port.
+// It also keeps the kernel from responding to the SYN-ACK with a reset, which would end the handshake.
 func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 	family := unix.AF_INET6
 	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: source.As16()}
@@ -159,8 +160,8 @@ func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 	return file, netip.AddrPortFrom(source, uint16(port)), nil
 }
 
-// resolve returns the hardware address to which the kernel sends the packets for a node. A packet socket does not refresh the kernel's
-// entry, so resolve marks it as used. The kernel then verifies it as it would for traffic.
+// resolveMAC returns a node's hardware address from the kernel's neighbor table. Sending through a packet socket neither creates nor
+// refreshes the entry there. So resolveMAC marks the entry as used, which makes the kernel resolve it as for normal traffic.
 func resolve(ctx context.Context, linkIndex int, node netip.Addr) (net.HardwareAddr, error) {
 	const (
 		fixed  = netlink.NUD_PERMANENT | netlink.NUD_NOARP

@@ -8,15 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Probes have neither IP options nor TCP options.
+// This file builds and parses the raw packets with which a gateway host probes a service through a Kubernetes node. The packets have
+// neither IP options nor TCP options.
 const (
 	ipv4HeaderBytes = 20
 	ipv6HeaderBytes = 40
 	tcpHeaderBytes  = 20
 	headersBytes    = ipv6HeaderBytes + tcpHeaderBytes
 
-	// hopLimit gets a probe to a pod, and into a virtual machine in that pod. A node that does not serve the address routes the probe
-	// to an edge host. That host drops it for its low limit, instead of handing it to another node, which would answer in its place.
+	// hopLimit is just enough to reach a pod, or a virtual machine inside that pod. A node that does not serve the address routes the
+	// probe back to a gateway host, which drops it because of the low limit. Otherwise that host would pass it to another node, whose
+	// response would hide the fault.
 	hopLimit = 3
 
 	synFlag, resetFlag, ackFlag = 0x02, 0x04, 0x10
@@ -51,7 +53,7 @@ func (s segment) packet() []byte {
 	return ipPacket(s.from.Addr(), s.to.Addr(), unix.IPPROTO_TCP, tcp)
 }
 
-// parseSegment reads the headers of an IP packet. The result is false for anything but TCP directly behind a plain IP header.
+// parseSegment parses the IP and TCP headers of a packet. It returns false for other protocols, IP options and extension headers.
 func parseSegment(p []byte) (segment, bool) {
 	const plainIPv4 = 4<<4 | ipv4HeaderBytes/4
 	var from, to netip.Addr
@@ -114,7 +116,8 @@ func ipPacket(from, to netip.Addr, protocol byte, payload []byte) []byte {
 	return append(header, payload...)
 }
 
-// transportChecksum also covers the pseudo-header. Its layouts for IPv4 and IPv6 differ only by zeros and order, which the sum ignores.
+// transportChecksum returns the TCP or ICMPv6 checksum, which includes the pseudo-header. One layout serves both families, because
+// their pseudo-headers differ only in zero padding and field order, and neither changes the sum.
 func transportChecksum(from, to netip.Addr, protocol byte, payload []byte) uint16 {
 	protocolAndLength := binary.BigEndian.AppendUint16([]byte{0, protocol}, uint16(len(payload)))
 	return checksum(slices.Concat(from.AsSlice(), to.AsSlice(), protocolAndLength, payload))

@@ -1,6 +1,6 @@
-// Package pathprobe sends probes along the path of direct server return: to the hardware address of a node, with the service address
-// as their destination. A probe never completes a TCP handshake, so the application does not see it. vip/dsr decides what is probed
-// and what the results mean; docs/design/0043-direct-return.md explains the method.
+// Package pathprobe tests the path that client packets take with direct server return. A probe goes to the hardware address of a
+// Kubernetes node, with the service address as its IP destination. It never completes a TCP handshake, so the application does not see
+// it. vip/dsr chooses what to probe and interprets the results; docs/design/0043-direct-return.md explains the method.
 package pathprobe
 
 import (
@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// A packet is sent this many times, and each time the probe waits so long for the response. The node is on the same link.
+	// A probe sends its packet up to attempts times, and waits attemptTimeout for each response. That is enough, because the node is on
+	// the same link.
 	attempts, attemptTimeout = 3, 250 * time.Millisecond
 	// settleTime lets the node process an ICMP error before the next SYN, which may arrive on another of its CPUs.
 	settleTime     = 20 * time.Millisecond
 	connectTimeout = attempts * attemptTimeout
 )
 
-// ErrNoHandshake reports that Delivers cannot tell, because the port does not respond to a SYN with a SYN-ACK.
+// ErrNoHandshake means that Delivers has no result, because the port does not respond to a SYN with a SYN-ACK.
 var ErrNoHandshake = errors.New("the port does not begin a handshake")
 
-// Path is the way to a TCP port through one node. All addresses have the same family.
+// Path describes how to reach a TCP port through one node. All its addresses must have the same family.
 type Path struct {
 	// Interface leads to the node, and Source is this host's own address there.
 	Interface string
@@ -41,7 +42,7 @@ type Path struct {
 // nothing was learnt about the path. The methods are safe for concurrent use, and each takes at most a few seconds.
 type Prober struct{}
 
-// Answers reports whether a SYN gets a response from path.To. A reset counts, because it has travelled the same way.
+// Answers reports whether a SYN gets a response from path.To. A reset also counts, because it proves the path just as well.
 func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 	h, err := openHandshake(ctx, path)
 	if err != nil {
@@ -54,10 +55,12 @@ func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 
 // Delivers reports whether a packet with the given source address gets to path.To.
 //
-// The response to such a packet would go to that address, and not to this host. So Delivers sends a packet whose effect it can observe
-// instead. It begins a handshake from its own address, and sends an ICMP error about the SYN-ACK from the given one, as any router may.
-// If the error arrives, Linux forgets the handshake, and answers a repeated SYN with a new sequence number. Otherwise it repeats the
-// old SYN-ACK. A server that sends SYN cookies always does the latter, so compare the result with that for path.Source.
+// A response to such a packet would go to the foreign address, so Delivers uses a packet whose effect it can observe. It starts a
+// handshake from the host's own address. It then sends an ICMP error about the SYN-ACK from the foreign address, as any router may do.
+// If the error arrives, the server's kernel discards the handshake, and responds to a repeated SYN with a new sequence number. If the
+// error is lost, the server repeats its old SYN-ACK.
+//
+// A server that uses SYN cookies always repeats its SYN-ACK. So trust a negative result only if Delivers succeeds for path.Source.
 func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool, error) {
 	h, err := openHandshake(ctx, path)
 	if err != nil {
@@ -92,8 +95,8 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	return false, nil
 }
 
-// Connects reports whether a pod or NodePort accepts an ordinary connection, by the host's own routes. It has the hop limit of the
-// probes, so that it also fails for a pod that is too far away for them.
+// Connects reports whether a pod or NodePort accepts an ordinary TCP connection over the host's normal routes. The connection uses the
+// probes' hop limit, so that it also fails if the pod is too many hops away for a probe.
 func (Prober) Connects(ctx context.Context, source netip.Addr, peer netip.AddrPort) bool {
 	level, option := unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
 	if source.Is4() {

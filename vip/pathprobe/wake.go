@@ -7,12 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WakeClient makes the client of a TCP connection send a segment, so that an idle client learns that the connection is gone.
+// WakeClient makes an idle client notice that its TCP connection to a service is gone.
 //
-// A reset needs the exact sequence number, which only the two ends know. But a client responds to a segment with a wrong number by an
-// acknowledgment (RFC 9293 section 3.10.7.4). This host has no socket for that, so its kernel sends a valid reset.
+// This host cannot simply send a reset, because it does not know the connection's sequence numbers. Instead it sends a segment with a
+// wrong number, to which the client responds with an ACK (RFC 9293 section 3.10.7.4). This host has no socket for that ACK, so its
+// kernel responds with a valid reset.
 func WakeClient(service, client netip.AddrPort) error {
-	// A router forwards the packet, unlike a probe.
+	// segment.packet sets the very low hop limit of probes. This packet may have to cross routers, so it gets the usual limit.
 	const usualHopLimit, hopLimitOffset4, hopLimitOffset6 = 64, 8, 7
 	packet := segment{from: service, to: client, sequence: 1, acknowledged: 1, flags: ackFlag}.packet()
 	family := unix.AF_INET6

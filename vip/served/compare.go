@@ -1,8 +1,10 @@
-// Package served compares the states that the hosts of a group serve, so that an address moves only to a host that serves better.
+// Package served compares the routing state that the gateway hosts of a group serve, so that a virtual IP address moves only to a host
+// that serves better. A host reads its state from its sources: a main ("home") Kubernetes cluster or manifest folders, and optionally
+// further clusters.
 //
-// Each daemon has a Tracker, which exchanges Reports with the other daemons and condenses the result into a Summary. The VIP process
-// sends that Summary with its heartbeats, and calls Compare before it moves an address. The package does no I/O and reads no clock, so
-// the simulation in vip/speaker runs the same code as a host. See docs/design/0051-health-grade.md.
+// Each host's daemon has a Tracker, which exchanges Reports with the other hosts (its partners) and condenses the result into a
+// Summary. The VIP process sends that Summary with its heartbeats, and calls Compare before it moves an address. The package does no
+// I/O and reads no clock, so the simulation in vip/speaker runs the same code as a real host. See docs/design/0051-health-grade.md.
 package served
 
 import (
@@ -12,35 +14,36 @@ import (
 	"headgate/vip/grade"
 )
 
-// usualLag is how far apart two healthy hosts may be while their cluster keeps changing.
+// usualLag is how far a healthy host may lag behind another while their cluster keeps changing.
 const usualLag = 2 * time.Second
 
-// Summary describes the state that a host serves. The zero value means that it is unknown, as for a host of release 0.4.
+// Summary describes the state that a host serves. The zero value means that the state is unknown, as for a host that runs release 0.4.
 type Summary struct {
 	// Scope is equal for hosts whose digests can be compared: they run the same release, and read the same parts of the same clusters.
 	Scope uint32 `json:"scope"`
 	// Cluster is a hash of the identity of the home cluster, or 0 if that is unknown.
 	Cluster uint32 `json:"cluster"`
-	Digest  uint32 `json:"digest"`
-	// AsOf is the time on the group's clock at which the state was last known to be the newest.
+	// Digest is a checksum of the served objects.
+	Digest uint32 `json:"digest"`
+	// AsOf is the last time at which the state was known to be up to date, on the clock that the Trackers share.
 	AsOf   time.Duration `json:"asOf"`
 	Routes uint32        `json:"routes"`
-	// Shares is a hash of State.Shares, and Shift is State.Shift.
+	// Shares is a hash of how the host divides traffic among clusters. Shift is the number of the last `headgate clusters` command applied.
 	Shares uint32 `json:"shares"`
 	Shift  uint64 `json:"shift"`
-	// Unread has the Source.Bit of each source that the host cannot read.
+	// Unread has one bit set for each source that the host cannot read; see Source.Bit.
 	Unread uint32 `json:"unread"`
 	Flags  Flags  `json:"flags"`
 }
 
-// Flags are the bits of a Summary. They are sent in heartbeats, so new ones go at the end.
+// Flags holds the boolean properties of a Summary. They are sent in heartbeats, so add new flags only at the end.
 type Flags uint32
 
-// The flags.
+// These are the flags of a host.
 const (
-	Unfit     Flags = 1 << iota // the host has another cluster or outdated shares, or lacks most routes
+	Unfit     Flags = 1 << iota // it reads the wrong cluster, has outdated shares, or lacks most routes
 	Unchecked                   // its daemon has just started, and has not compared itself with a partner yet
-	Newcomer                    // it has never had the routes of its group
+	Newcomer                    // it has never served the routes that the rest of its group serves
 	Changing                    // its state has changed within usualLag
 	Waiting                     // a partner has a change that this host has not seen
 )
@@ -48,13 +51,13 @@ const (
 // Is reports whether a flag is set.
 func (s Summary) Is(flag Flags) bool { return s.Flags&flag != 0 }
 
-// Known is false if the host does not say what it serves.
+// Known returns false if the host does not report its state.
 func (s Summary) Known() bool { return s.Scope != 0 }
 
-// Host is a candidate for an address.
+// Host is a candidate for owning an address, with its health grade and its state.
 type Host struct {
 	Grade grade.Assessment
-	// Level is that of the grade, or that of grade.Down if the host cannot serve this particular address.
+	// Level is the numeric level of Grade, where higher is worse. It is the level of grade.Down if the host cannot serve this address.
 	Level int
 	State Summary
 }
@@ -62,18 +65,19 @@ type Host struct {
 // Verdict says how another host serves, compared with this one. A higher value is a stronger reason to move an address there.
 type Verdict int
 
-// The verdicts.
+// These are the verdicts about the other host.
 const (
 	Worse        Verdict = iota
 	Unrelated            // a move in either direction could do harm, for example between two different clusters
-	Equal                // the priority decides
-	Preferred            // the other host is the better choice for an address without an owner, but is no reason for a move
+	Equal                // both serve equally well, so their priorities decide
+	Preferred            // it should get an address that has no owner, but this does not justify a move
 	Steadier             // it serves the same state, and can read a source that this host cannot
-	LessImpaired         // it serves the same state, and does not share this host's full disk
+	LessImpaired         // it serves the same state, and does not have this host's disk problem
 	Better
 )
 
-// Compare judges another host from the point of view of own.
+// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is
+// down, how recent its state is, and its remaining faults.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitBeside(other), other.UnfitBeside(own)
 	ownDown, otherDown := own.downBeside(other), other.downBeside(own)
@@ -97,11 +101,12 @@ func Compare(own, other *Host) Verdict {
 	case age > 0:
 		return Worse
 	case own.Level < grade.Stale.Level():
-		return Preferred // this host reads its source, and gets time to catch up
+		return Preferred // this host still reads its source, so give it time to catch up
 	}
 	return Better
 }
 
+// verdictIfOwnFault handles a fault that exactly one host has. It returns verdict if that is this host, and Worse if it is the other.
 func ifOwnFault(own bool, v Verdict) Verdict { //nolint:revive // an observed fact, not a switch
 	if own {
 		return v
@@ -109,7 +114,7 @@ func ifOwnFault(own bool, v Verdict) Verdict { //nolint:revive // an observed fa
 	return Worse
 }
 
-// compareAge is negative if a is older than b.
+// compareAge returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
 func compareAge(a, b Summary) int {
 	if a.Digest == b.Digest || a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag {
 		return 0
@@ -117,13 +122,13 @@ func compareAge(a, b Summary) int {
 	return cmp.Or(cmp.Compare(a.AsOf, b.AsOf), cmp.Compare(b.Flags&Waiting, a.Flags&Waiting))
 }
 
-// compareGrades is for hosts whose states cannot be compared, such as hosts of different releases.
+// compareGrades compares hosts by their grade alone. It is used if their states are not comparable, as with different releases.
 func compareGrades(own, other *Host) Verdict {
 	switch {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		return Unrelated // one host has lost the nodes, and the other does not know whether it reaches them
+		return Unrelated // one host cannot reach the nodes, and the other does not know whether it can
 	case own.Level < other.Level:
 		return Worse
 	case own.Level == grade.Impaired.Level():
@@ -132,7 +137,8 @@ func compareGrades(own, other *Host) Verdict {
 	return Better
 }
 
-// compareFaults is for hosts that serve the same state. It looks at each fault separately, so that a shared one hides no other.
+// compareFaults compares hosts that serve the same state. It examines each kind of fault separately, so that a fault which both hosts
+// have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
 	ours, theirs := own.unread(), other.unread()
 	switch {
@@ -141,9 +147,9 @@ func compareFaults(own, other *Host) Verdict {
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && theirs == 0:
-		return Better // health checks and probes have stopped, too
+		return Better // without its daemon, this host also runs no health checks
 	case ours&^theirs != 0 && theirs&^ours != 0:
-		return Equal
+		return Equal // each host misses a source that the other can read
 	case ours != theirs:
 		return ifOwnFault(ours&^theirs != 0, Steadier)
 	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk):
@@ -152,7 +158,7 @@ func compareFaults(own, other *Host) Verdict {
 	return Equal
 }
 
-// unread has a bit for each source whose next change would not reach the host's proxy.
+// unreadSources returns one bit for each source whose next change would not reach the host's proxy.
 func (h *Host) unread() uint32 {
 	switch {
 	case h.withoutDaemon():
@@ -167,14 +173,15 @@ func (h *Host) withoutDaemon() bool {
 	return h.Grade.Has(grade.DaemonLost) || h.Grade.Has(grade.NoDaemon)
 }
 
-// Blind reports that the host does not probe the nodes, and so would not notice their loss.
+// Blind reports whether the host is not probing the cluster's nodes, so that it would not notice if they became unreachable.
 func (h *Host) Blind() bool { return h.withoutDaemon() || h.Grade.Has(grade.Starting) }
 
 func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.Files) && !other.Grade.Has(grade.Files)
 }
 
-// downBeside counts lost nodes only against a host that probes them too. Hosts that run only the VIP process are the exception.
+// downComparedTo reports whether h counts as down when it is compared with other. Unreachable nodes do not count if other is Blind,
+// because other may have the same problem without knowing it. They do count if h runs only the VIP process.
 func (h *Host) downBeside(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -182,8 +189,8 @@ func (h *Host) downBeside(other *Host) bool {
 	return !h.Grade.Has(grade.Network) || !other.Blind() || other.Level >= h.Level || h.Grade.Has(grade.NoDaemon)
 }
 
-// UnfitBeside reports whether the host has the flag Unfit, or should have it. It repeats two checks of the Tracker, which cannot make
-// them while the daemon of the other host is stopped.
+// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. It repeats the Tracker's checks
+// for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
 func (h *Host) UnfitBeside(other *Host) bool {
 	ours, theirs := &h.State, &other.State
 	if ours.Is(Unfit) || theirs.Is(Unfit) || !ours.Known() {
@@ -193,6 +200,7 @@ func (h *Host) UnfitBeside(other *Host) bool {
 	if sameCluster && ours.Shift < theirs.Shift && ours.Shares != theirs.Shares {
 		return true
 	}
+	// If the other host cannot read the cluster, its extra routes may have been deleted in the meantime.
 	mayHaveMissedDeletion := sameCluster && ours.Cluster != 0 && theirs.Unread&HomeBit != 0
 	return ours.Is(Newcomer) && lacksMost(ours.Routes, theirs.Routes) && !mayHaveMissedDeletion
 }

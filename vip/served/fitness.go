@@ -5,43 +5,48 @@ import (
 	"time"
 )
 
-// establishedAfter is how long a host must serve routes without a partner before it no longer counts as new.
+// establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
 
-// GroupCluster is the cluster that the group has confirmed. Every host stores it, and the one with the highest Number wins.
+// GroupCluster identifies the Kubernetes cluster that all gateway hosts of the group should read. It protects the group from a host
+// with the wrong kubeconfig. Every host stores it, and when hosts disagree, the value with the highest Number wins.
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
-	// Home is the State.Home of the host that confirmed it. It keeps a second host from confirming the same change of home again.
+	// Home is the name of the main cluster as chosen by `headgate clusters home`, at the time of the confirmation. It keeps a second host
+	// from confirming the same change again.
 	Home string `json:"home,omitempty"`
 }
 
-// Fault is a way in which a host serves worse than its group.
+// Fault is a way in which a host serves worse than the other hosts of its group, its partners.
 type Fault string
 
-// The faults. All but MissedChanges make the host Unfit.
+// Each fault except for MissedChanges gives the host the flag Unfit, which moves virtual IP addresses away from it.
 const (
-	OtherCluster   Fault = "other cluster"
-	OutdatedShares Fault = "outdated shares"
-	MissingRoutes  Fault = "missing routes"
-	MissedChanges  Fault = "missed changes"
+	OtherCluster   Fault = "other cluster"   // it does not read the group's cluster
+	OutdatedShares Fault = "outdated shares" // it has missed a change of how traffic is divided among clusters
+	MissingRoutes  Fault = "missing routes"  // it has less than half of a partner's routes
+	MissedChanges  Fault = "missed changes"  // a partner has had a change for a while that it lacks
 )
 
-// Finding is a Fault, and the partner that does not have it. OtherCluster names no partner.
+// Finding is a Fault, with the partner whose state has revealed it. For OtherCluster, Partner is empty.
 type Finding struct {
 	Fault   Fault
 	Partner string
 }
 
+// knownToDiffer reports whether two cluster identities are both known and different.
 func differ(a, b string) bool { return a != "" && b != "" && a != b }
 
+// confirmCluster makes this host's cluster the group's cluster.
 func (t *Tracker) confirmCluster() {
 	if own := &t.memory.State; own.Cluster != "" {
 		t.memory.Group = GroupCluster{Identity: own.Cluster, Number: t.memory.Group.Number + 1, Home: own.Home}
 	}
 }
 
-// allReadOurCluster counts the members that are down as reading the previous cluster, if there is one.
+// allReadOurCluster reports whether all partners read the same cluster as this host. If the group already has a confirmed cluster, a
+// partner that is down is assumed to still read that cluster.
 func (t *Tracker) allReadOurCluster() bool {
 	agreeing := 0
 	for _, p := range t.partners {
@@ -53,11 +58,13 @@ func (t *Tracker) allReadOurCluster() bool {
 		}
 	}
 	if t.memory.Group.Identity == "" {
-		return agreeing > 0 // a member of an older release must not leave the others without a confirmed cluster
+		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
 	}
 	return agreeing >= max(t.expected, len(t.members)) && t.checked
 }
 
+// updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
+// received the routes of its group.
 func (t *Tracker) judgeFitness(now time.Time) {
 	m := &t.memory
 	if t.live() && m.State.Cluster != m.Group.Identity && !t.observed.ChangingHome && t.allReadOurCluster() {
@@ -92,13 +99,14 @@ func (t *Tracker) findFault() Finding {
 	return Finding{}
 }
 
-// isReference reports whether this host should serve what a partner serves.
+// isReference reports whether a partner's state is a valid standard for this host: the partner is alive, fit and on the group's cluster.
 func (t *Tracker) isReference(p *partner) bool {
 	return p.State.Sums != nil && !p.Unfit && !differ(p.State.Cluster, t.memory.Group.Identity) && t.isAlive(p)
 }
 
-// lacksRoutesOf is false for a host that once had as many routes. Its own loss guard has let their deletion pass, so the partner has
-// merely missed a deliberate change.
+// lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
+// ever served. If the host once had the routes, their deletion has passed its loss guard (the protection against suspicious mass
+// deletions), so it is the partner that has missed a deliberate change.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	m := &t.memory
 	isCurrent := p.Live && p.Unread&HomeBit == 0
@@ -106,6 +114,8 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	return lacksMost(m.MostRoutes, p.State.Routes) && (p.Holding || m.Lacking || !m.Established && (isCurrent || !sameCluster))
 }
 
+// hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any
+// routes for establishedAfter is enough.
 func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	if !t.live() {
 		return false
@@ -120,10 +130,11 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	return compared || !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.liveSince) >= establishedAfter
 }
 
-// Accept carries out `headgate accept`: it makes this host's cluster the group's, or ends the wait for missing routes. It returns the
-// fault that has ended, or "".
+// Accept implements `headgate accept`. It makes this host's cluster the group's cluster, or stops waiting for missing routes. It
+// returns the fault that this has resolved, or "".
 //
-// Operators also run that command on every host to confirm a deletion. So it refuses a cluster that looks like a mistake.
+// Operators also run that command on every host just to confirm a mass deletion. Accept therefore refuses a cluster that looks like a
+// configuration mistake.
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	m := &t.memory
 	fault := t.unfit.Fault

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// pair is two hosts that have confirmed the cluster blue.
+// pair holds the Trackers of two gateway hosts, which compare their states to detect a host that serves worse than its group. After
+// newPair, both hosts read the cluster "blue" with 20 routes, and have confirmed it as the group's cluster.
 type pair struct {
 	t    *testing.T
 	now  time.Time
@@ -19,11 +20,13 @@ func newPair(t *testing.T) *pair {
 	return p
 }
 
+// reads returns the observation of a host that reads a cluster with a number of routes. The cluster "" has an unknown identity.
 func reads(cluster string, routes uint32) Observation {
 	return Observation{State: &State{Scope: 1, Cluster: cluster, Routes: routes, Sums: &Sums{routes}}}
 }
 
-// expect lets both hosts observe the same thing for 10 s, and then checks their faults.
+// expectFaults lets the hosts a and b make the given observations and exchange reports for 10 s. It then checks the fault that each
+// host reports about itself, where "" means none.
 func (p *pair) expect(ofA, ofB Observation, wantA, wantB Fault) {
 	p.t.Helper()
 	p.a.SetMembers([]string{"b"}, 1)
@@ -46,6 +49,7 @@ func TestClusterBecomesTheGroupsOnceAllReadIt(t *testing.T) {
 	p := newPair(t)
 	p.expect(reads("", 20), reads("blue", 20), "", "")
 	p.expect(reads("green", 20), reads("blue", 20), OtherCluster, "")
+	// Host a restarts while b is down.
 	p.a = NewTracker(p.now, p.a.Memory())
 	p.a.SetMembers(nil, 1)
 	p.a.SkipCheck()
@@ -56,6 +60,8 @@ func TestClusterBecomesTheGroupsOnceAllReadIt(t *testing.T) {
 	p.expect(reads("green", 20), reads("blue", 20), "", OtherCluster)
 }
 
+// `headgate clusters home` moves the group to a new main cluster, here named "next". The first host that completes the move confirms
+// the new cluster. A later host that ends up on a different cluster under the same name must not confirm its own.
 func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
 	p := newPair(t)
 	changed, changing, mistaken := reads("green", 20), reads("blue", 20), reads("red", 20)
@@ -66,6 +72,7 @@ func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
 	p.expect(changed, mistaken, "", OtherCluster)
 }
 
+// Accept implements `headgate accept`, which makes a host's cluster the group's cluster.
 func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p := newPair(t)
 	p.expect(reads("green", 3), reads("blue", 20), OtherCluster, "")
@@ -79,6 +86,8 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p.expect(reads("green", 18), reads("blue", 20), "", OtherCluster)
 }
 
+// All routes vanish from the cluster, and host a keeps serving them (Holding) because it suspects a faulty API server. If b has had
+// the routes and accepted their deletion, a is behind. If b is new and has never had them, b is the one at fault.
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)
 	holding.Holding = true
@@ -90,6 +99,7 @@ func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	p.expect(reads("blue", 0), reads("blue", 0), "", "")
 }
 
+// If the states still differ after both hosts have re-read their sources, as with different manifest folders, neither host is behind.
 func TestSourcesThatDifferForGoodMakeNoHostBehind(t *testing.T) {
 	p := newPair(t)
 	p.expect(reads("", 20), reads("", 21), "", "")

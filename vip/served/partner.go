@@ -5,31 +5,35 @@ import (
 	"time"
 )
 
-// maxMissed bounds the changes that are remembered for one bucket while a host cannot read its source.
+// maxMissed limits the missed changes that are recorded for one bucket while this host cannot read its cluster.
 const maxMissed = 32
 
-// partner is the last Report of another host, and how it differs from this host's state. Both maps are by bucket.
+// partner holds the last Report of another gateway host, and how its state differs from this host's state.
+//
+// States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its
+// objects. A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. All times are
+// durations on the clock that the hosts share.
 type partner struct {
 	Report
 	name        string
-	previous    *Sums // the sums of the Report before this one, until the two have been compared
-	differences map[int]difference
-	missed      map[int][]missedChange // the oldest first
+	previous    *Sums                  // the sums of the partner's previous Report, until the new one has been compared
+	differences map[int]difference     // by bucket
+	missed      map[int][]missedChange // by bucket, with the oldest change first
 }
 
 // difference is a bucket in which two hosts have different sums.
 type difference struct {
 	ours, theirs uint32
 	since        time.Duration
-	// permanent is set if both hosts have listed their sources and still differ, for example because their folders of manifests do.
-	// Neither host is behind then.
+	// permanent is set if the sums still differ after both hosts have made a new listing, for example because they read different
+	// manifest folders. Neither host is then behind the other.
 	permanent bool
 }
 
-// missedChange is a sum that a partner has reported, and that this host should get too.
+// missedChange is a sum that a partner has reported for a bucket, and that this host has not reached yet.
 type missedChange struct {
 	sum   uint32
-	asOf  time.Duration // of the partner's state
+	asOf  time.Duration // the time at which the partner's state was current
 	heard time.Duration
 }
 
@@ -73,6 +77,8 @@ func (t *Tracker) compareWith(p *partner, clock time.Duration) {
 	}
 }
 
+// compareBucket handles a bucket whose sums differ. It forgets the missed changes that this host has caught up with, and records the
+// partner's sum as a missed change if that sum is newer.
 func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
 	d := p.differences[bucket]
@@ -100,7 +106,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	}
 }
 
-// isNews reports whether the partner's sum in a bucket comes after this host's.
+// partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum.
 func (t *Tracker) isNews(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
 	justChanged := p.previous != nil && p.previous[bucket] != theirs
@@ -109,7 +115,8 @@ func (t *Tracker) isNews(p *partner, bucket int) bool {
 	case p.AsOf <= t.listed:
 		return false
 	case had:
-		// The partner is late, unless the state has gone back. That happens when etcd is restored, or a new object is deleted again.
+		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
+		// etcd was restored or a new object was deleted again.
 		return p.Listed > hadUntil || justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
 	}
 	return p.AsOf > t.memory.AsOf || p.Live && !p.Waiting && (justChanged || p.AsOf == t.memory.AsOf)
@@ -119,8 +126,8 @@ func (t *Tracker) waiting() bool {
 	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missed) > 0 })
 }
 
-// completeUntil returns limit, or the time just before the first change that this host has missed. So a watch that delivers every
-// change 20 s late does not make the state look recent.
+// completeUntil returns the time up to which this host has all changes: just before the first missed change, but at most limit. This
+// way, a watch that delivers every change 20 s late does not make the state look recent.
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
 		for _, missed := range p.missed {
@@ -138,7 +145,8 @@ func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Durat
 	return longest
 }
 
-// inDoubt reports a lasting difference that only a new listing can explain. A partner that is known to be behind causes no listing.
+// needsListing reports whether a difference has lasted so long that only a new listing can settle it. Differences from a partner that
+// is known to be behind do not count.
 func (t *Tracker) inDoubt(clock time.Duration) bool {
 	for _, p := range t.partners {
 		if t.missedFor(p, clock) >= listAfter {

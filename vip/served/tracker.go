@@ -9,24 +9,26 @@ import (
 )
 
 const (
-	// listAfter is how long a difference may last before the host lists its source again.
+	// listAfter is how long a difference from another host may last before this host makes a new listing: a complete re-read of its sources.
 	listAfter = 3 * time.Second
-	// behindAfter is how long the host may miss a change before it counts as stale. The VIP process then waits another 5 s, so a new
-	// listing has 8 s to finish, and the handover still takes less than 15 s.
+	// behindAfter is how long the host may miss a change before it counts as stale. The VIP process waits another 5 s before it moves the
+	// host's addresses. A new listing thus has 8 s to finish, and the handover still takes less than 15 s.
 	behindAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
 	maxListingPause   = 8 * time.Minute
-	// historyLasts is how long a host remembers the sums that it had, in order to recognize a partner that is merely late.
+	// historyRetention is how long a host remembers its earlier checksums, in order to recognize another host that is merely behind.
 	historyLasts = time.Minute
 )
 
-// Buckets is the number of sums in a digest. In a busy cluster two hosts rarely have the same digest, but most of their sums agree.
+// Buckets is the number of checksums that describe a state. In a busy cluster, two hosts rarely have exactly the same state, but most
+// of their buckets agree.
 const Buckets = 256
 
-// Sums is the digest of a state. Each object adds its checksum to the bucket that its name selects.
+// Sums holds the checksums of a state. Each Kubernetes object adds its checksum to the bucket that its name selects.
 type Sums [Buckets]uint32
 
+// fold combines all buckets into a single checksum.
 func (s *Sums) fold() (digest uint32) {
 	const prime = 16777619
 	for _, sum := range s {
@@ -35,7 +37,7 @@ func (s *Sums) fold() (digest uint32) {
 	return digest
 }
 
-// HomeBit is the Source.Bit of the home cluster, or of the folders of manifests.
+// HomeBit is the Source.Bit of the host's main source: its "home" cluster, or its manifest folders.
 const HomeBit = 1
 
 // Source is one of the clusters that a host reads.
@@ -43,53 +45,55 @@ type Source struct {
 	// Bit is a single bit, which stands for the same source on all hosts.
 	Bit     uint32
 	Failing bool
-	// Listed is when the last complete listing began whose result the proxy serves.
+	// Listed is the start time of the last complete listing whose result the proxy serves.
 	Listed time.Time
 }
 
-// State is what a proxy serves.
+// State describes the routing state that a host's proxy (nginx) serves.
 type State struct {
+	// Scope is equal for hosts whose Sums can be compared, because they run the same release and read the same objects.
 	Scope uint32 `json:"scope"`
 	// Cluster is the identity of the home cluster, or "" if that is unknown.
 	Cluster string `json:"cluster,omitempty"`
-	// Sums is never modified.
+	// Sums is shared between copies of the State, and must not be modified.
 	Sums   *Sums  `json:"sums,omitempty"`
 	Routes uint32 `json:"routes"`
-	// Shares is equal for hosts that divide the traffic alike. Shift is the number of the last `headgate clusters` command in force.
+	// Shares describes how the host divides traffic among clusters. Shift is the number of the last `headgate clusters` command applied.
 	Shares string `json:"shares,omitempty"`
 	Shift  uint64 `json:"shift,omitempty"`
 	// Home is the name of the home cluster, if `headgate clusters home` has chosen it.
 	Home string `json:"home,omitempty"`
 }
 
-// Observation is what a daemon knows about itself.
+// Observation is the daemon's current view of its own state and sources.
 type Observation struct {
 	// State is nil until the daemon has read its source and applied the result.
 	State   *State
 	Sources []Source
 	// Local is set if the source is on this host, so that a new listing costs nothing.
 	Local bool
-	// Holding is set while a loss guard keeps objects that its source no longer lists.
+	// Holding is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects that have vanished.
 	Holding bool
-	// Busy is set during a slow sync run. Changes wait for it, and a new listing would not help.
+	// Busy is set while the daemon is slowly applying a state. New changes have to wait for that, so a new listing would not help.
 	Busy bool
 	// ChangingHome is set while the daemon reads the cluster that is about to become its home.
 	ChangingHome bool
 }
 
-// Memory is what a host stores, because its proxy keeps serving the same state after a restart of the daemon or a reboot.
+// Memory is the part of a Tracker that is saved to disk, because the proxy keeps serving the same state after a restart of the daemon
+// or a reboot. AsOf is the last time at which State was known to be up to date.
 type Memory struct {
 	State State         `json:"state"`
 	AsOf  time.Duration `json:"asOf"`
 	Group GroupCluster  `json:"group"`
-	// Established is set once the host has had the routes of its group. Lacking is set while it waits for them.
+	// Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
 	Established bool `json:"established,omitempty"`
 	Lacking     bool `json:"lacking,omitempty"`
 	// MostRoutes is the highest number of routes that the host has served.
 	MostRoutes uint32 `json:"mostRoutes"`
 }
 
-// Report is what a daemon sends to the other daemons. Two Reports can be compared with ==.
+// Report is the message that a daemon sends to the other hosts' daemons. Reports can be compared with ==.
 type Report struct {
 	State  State         `json:"state"`
 	AsOf   time.Duration `json:"asOf"`
@@ -103,25 +107,26 @@ type Report struct {
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// Tracker finds out how recent a host's state is, and whether the host fits its group. It is not safe for concurrent use.
+// Tracker compares this host's state with the states of the other gateway hosts, its partners. It determines how recent the state is,
+// and whether the host is unfit to serve, for example because it reads the wrong cluster. It is not safe for concurrent use.
 //
-// All of its times are on the group's clock. That clock advances with each host's monotonic clock, and jumps forward when a partner
-// reports a later time. So it depends neither on wall clocks nor on resourceVersions.
+// Points in time of the type time.Duration are on the group's clock. That clock advances with each host's monotonic clock, and jumps
+// forward when a partner reports a later time. So it depends neither on wall clocks nor on resourceVersions.
 type Tracker struct {
 	memory   Memory
 	observed Observation
 	digest   uint32
-	cluster  uint32 // the hash of memory.State.Cluster
-	unread   uint32
+	cluster  uint32                      // the hash of memory.State.Cluster
+	unread   uint32                      // the bits of the sources that are failing
 	history  map[bucketSum]time.Duration // the sums that this host has had, and until when
 	partners []*partner
 	members  []string // the other hosts that are alive
 	expected int      // the number of other hosts in the configuration
 
-	epoch     time.Time // when the group's clock showed zero
-	liveSince time.Time
-	listing   time.Time // the start of the last listing; listed is the same on the group's clock
-	listed    time.Duration
+	epoch     time.Time     // when the group's clock showed zero
+	liveSince time.Time     // when this process first applied a state
+	listing   time.Time     // the start of the last listing
+	listed    time.Duration // the same time on the group's clock
 	changedAt time.Duration
 	busyAt    time.Duration
 	prunedAt  time.Duration
@@ -129,7 +134,7 @@ type Tracker struct {
 	nextListing  time.Time
 	listingPause time.Duration
 
-	checked    bool
+	checked    bool // a partner's Report has arrived, or SkipCheck was called
 	unfit      Finding
 	unfitSince time.Duration
 }
@@ -139,7 +144,7 @@ type bucketSum struct {
 	sum    uint32
 }
 
-// NewTracker continues from what the previous daemon has stored. A new host has the zero Memory.
+// NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
 	t := &Tracker{memory: m, epoch: now.Add(-m.AsOf - usualLag), history: map[bucketSum]time.Duration{}}
 	if m.State.Sums != nil {
@@ -153,12 +158,12 @@ func NewTracker(now time.Time, m Memory) *Tracker {
 // Clock returns the time on the group's clock. Send it with each Report.
 func (t *Tracker) Clock(now time.Time) time.Duration { return now.Sub(t.epoch) }
 
-// Memory returns what has to be stored.
+// Memory returns the data that the caller must save for the next start.
 func (t *Tracker) Memory() Memory { return t.memory }
 
 func (t *Tracker) live() bool { return !t.liveSince.IsZero() }
 
-// SetMembers names the other hosts that are alive. expected also counts those that are down.
+// SetMembers sets the names of the other hosts that are alive. expected is the number of other hosts, including those that are down.
 func (t *Tracker) SetMembers(alive []string, expected int) {
 	t.members = alive
 	t.expected = expected
@@ -167,7 +172,7 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 // SkipCheck clears the flag Unchecked although no partner has responded, for example because all of them run an older release.
 func (t *Tracker) SkipCheck() { t.checked = true }
 
-// Observe must be called after each sync run, and once a second.
+// Observe updates the Tracker with the daemon's own state. Call it each time a state has been applied, and also once a second.
 func (t *Tracker) Observe(now time.Time, o Observation) {
 	clock := t.Clock(now)
 	t.observed = o
@@ -221,8 +226,8 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	return true
 }
 
-// noteListing finds the time before which all sources were listed. A source that no host can read is left out, so that it does not
-// hide the state of the others. A listing does not count while the loss guard keeps its result from being served.
+// updateListingTime records the time of the oldest listing among the sources. It skips a source that no host can read, which would
+// otherwise make all sources look old. A listing does not count while the loss guard keeps its result from being served.
 func (t *Tracker) noteListing() {
 	shared := t.unread
 	for _, p := range t.partners {
@@ -243,7 +248,7 @@ func (t *Tracker) noteListing() {
 	}
 }
 
-// Hear takes the Report of a partner, and the time on that partner's Clock.
+// ReceiveReport processes a partner's Report. clock is the partner's result of Clock when it sent the Report.
 func (t *Tracker) Hear(now time.Time, host string, clock time.Duration, r Report) {
 	if ahead := clock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
@@ -268,13 +273,14 @@ func (t *Tracker) judge(now time.Time) {
 		t.compareWith(p, t.Clock(now))
 	}
 	for _, p := range t.partners {
-		if t.canCompare(p) && len(p.missed) == 0 { // this host has all that the partner has, so its state is at least as recent
+		// If this host has all of the partner's changes, its state is at least as recent as the partner's.
+		if t.canCompare(p) && len(p.missed) == 0 {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}
 	}
 }
 
-// Report returns what the partners need to know.
+// Report returns the message to send to the partners.
 func (t *Tracker) Report() Report {
 	return Report{
 		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listed, Group: t.memory.Group, Unread: t.unread,
@@ -282,7 +288,7 @@ func (t *Tracker) Report() Report {
 	}
 }
 
-// Summary returns what the VIP process needs to know.
+// Summary returns the condensed state that the VIP process sends with its heartbeats.
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
 	s := Summary{Scope: m.State.Scope, Cluster: t.cluster, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.unread}
@@ -306,8 +312,8 @@ func (t *Tracker) Summary(now time.Time) Summary {
 	return s
 }
 
-// Finding returns what the operator has to be told, or the zero value. A fault has to last a moment, because hosts apply a command
-// such as `headgate clusters shift` at slightly different times.
+// Finding returns the fault to report to the operator, or the zero value. A fault is reported only after a short time, because hosts
+// apply a command such as `headgate clusters shift` at slightly different times.
 func (t *Tracker) Finding(now time.Time) Finding {
 	clock := t.Clock(now)
 	if t.unfit.Fault != "" && clock-t.unfitSince >= usualLag {

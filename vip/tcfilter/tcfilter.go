@@ -1,4 +1,5 @@
-// Package tcfilter filters what an interface receives, with tc. Unlike an nftables rule, such a filter survives the reload of a firewall.
+// Package tcfilter attaches a classic BPF program to the incoming traffic of an interface, using traffic control (tc). Unlike an
+// nftables rule, such a filter survives the reload of a firewall.
 package tcfilter
 
 import (
@@ -28,7 +29,8 @@ func DropUnmarked(bits uint32) []unix.SockFilter {
 	}, DropAll()...)
 }
 
-// Add gives an interface a program of classic BPF, unless it has one. conn is of NETLINK_ROUTE. It equals:
+// Add attaches a program to the interface with the given index, unless an earlier call has attached one. conn must be a NETLINK_ROUTE
+// socket. Add is equivalent to:
 //
 //	tc qdisc add dev DEVICE ingress; tc filter add dev DEVICE ingress bpf da bytecode PROGRAM
 func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
@@ -54,7 +56,7 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 
 func kind(name string) []byte { return nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated(name)).Serialize() }
 
-// create accepts an object that exists.
+// createIfMissing sends a netlink request that creates an object. It is not an error if the object already exists.
 func create(conn *rawnetlink.Conn, what rawnetlink.HeaderType, parts ...[]byte) error {
 	_, err := conn.Execute(rawnetlink.Message{
 		Header: rawnetlink.Header{Type: what, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
