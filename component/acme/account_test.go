@@ -14,6 +14,8 @@ import (
 	"headgate/config"
 )
 
+// issueShop starts a Manager with a fake CA and a fake clock, and waits until it has a certificate for the host name shop. The name is
+// requested by the namespace "a".
 func (w *world) issueShop() {
 	w.t.Helper()
 	w.start()
@@ -55,20 +57,22 @@ func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 		}
 		err := w.Revoke(t.Context(), shop, acme.ReasonSuperseded)
 		if err == nil || !strings.Contains(err.Error(), "keyCompromise") {
-			t.Errorf("revoke does not name the way that needs no account: %v", err)
+			t.Errorf("the error does not suggest keyCompromise, which needs no account: %v", err)
 		}
 
 		if _, err := w.ReplaceAccount(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if slices.Equal(w.store.Merge(old).Issued.Key, old.Issued.Key) {
-			t.Error("another host brings the old account back")
+			t.Error("merging another host's outdated record restores the old account")
 		}
 		w.pass(5 * time.Second)
 		w.expect(shop, Valid)
 	})
 }
 
+// When Let's Encrypt pauses an account, its error has a secret link to unpause it. The certificate's status, which administrators
+// read, must have the link. The problem on the tenant's object must not.
 func TestOnlyTheAdministratorSeesTheLinkOfAPausedAccount(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		link := "https://ca.test/unpause?jwt=" + strings.Repeat("secret", 150)

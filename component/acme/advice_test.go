@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// The fake CA issues certificates for 90 days, and suggests a renewal time through ARI (RFC 9773).
+// The fake CA issues certificates for 90 days, and suggests a renewal time through ACME Renewal Information (ARI, RFC 9773). The
+// Manager must follow the suggestion, but renew by day 81 at the latest, which leaves a tenth of the lifetime for retries.
 func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 	for name, c := range map[string]struct{ suggested, want time.Duration }{
 		"a time well before the expiry is followed": {suggested: 70 * day, want: 70 * day},
@@ -17,7 +18,7 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 				w.settings.CA = directoryWithARI
 				w.suggestedRenewal = began.Add(c.suggested)
 				w.start()
-				w.want("shop", "shop.example.com")
+				w.want("shop", "shop.example.com") // the namespace and the host name
 				w.pass(time.Hour)
 				if got := w.store.Get("shop.example.com").State.RenewAt.Sub(began); (got - c.want).Abs() > time.Hour {
 					t.Errorf("the renewal is planned after %s, want %s", got, c.want)

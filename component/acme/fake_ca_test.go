@@ -40,7 +40,7 @@ const (
 	hangs
 )
 
-// world is a CA and a resolver in memory, for a Manager that runs on the clock of testing/synctest.
+// testEnv runs a Manager against an in-memory ACME CA and DNS resolver, with the fake clock of testing/synctest.
 type world struct {
 	t        *testing.T
 	settings config.ACME
@@ -49,17 +49,17 @@ type world struct {
 	stop   func()
 	wanted []claim.Order
 
-	mu        sync.Mutex // guards the rest
+	mu        sync.Mutex // guards the fields below
 	verdicts  map[string]verdict
 	addresses map[string]string // a name that is not listed points at the gateway
-	accounts  map[string]string // the status, by a part of the public key
+	accounts  map[string]string // the status of each account, keyed by the X coordinate of its public key
 	// refusal, if it is set, is the response to every new order.
 	refusal    *acme.Problem
 	retryAfter string
-	orders     map[string][]time.Time
-	validated  map[string]bool
+	orders     map[string][]time.Time // when each name was ordered
+	validated  map[string]bool        // the client has asked the CA to validate the name
 	chains     map[string][]byte
-	revokedBy  []string
+	revokedBy  []string // which key signed each revocation: "account" or "certificate"
 	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
 	suggestedRenewal time.Time
 }
@@ -69,7 +69,7 @@ const gatewayAddress = "192.0.2.1"
 // directoryWithARI offers renewal information. It needs its own URL, because acmez caches each directory for the whole process.
 const directoryWithARI = "fake://ca/directory/ari"
 
-// simulate runs a test in a synctest bubble. The test changes w.settings if it needs to, and calls w.start.
+// simulate runs a test in a synctest bubble. The test may change env.settings, and then calls env.start.
 func simulate(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +109,7 @@ func (w *world) start() {
 	m.Want(w.wanted)
 }
 
-// want adds names of a namespace.
+// requestNames tells the Manager that a namespace needs certificates for additional host names.
 func (w *world) want(namespace string, names ...string) {
 	w.wanted = slices.Clone(w.wanted)
 	for _, name := range names {
@@ -126,7 +126,7 @@ func numbered(format string, count int) (names []string) {
 	return names
 }
 
-// set says what the CA makes of the names, and where DNS points.
+// setValidation sets the outcome of the CA's validation of the names, and the address to which they resolve.
 func (w *world) set(v verdict, address string, names ...string) {
 	w.change(func() {
 		for _, name := range names {
@@ -142,7 +142,7 @@ func (w *world) change(f func()) {
 	f()
 }
 
-// pass lets simulated time go by.
+// advance moves the fake clock forward, and waits until the Manager is idle.
 func (w *world) pass(d time.Duration) {
 	time.Sleep(d) // on the clock of synctest
 	synctest.Wait()
@@ -218,6 +218,7 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response.Result(), nil
 }
 
+// respond implements the CA's endpoints. It returns a PEM chain, an acme.Problem, or another value to encode as JSON.
 func (w *world) respond(header http.Header, r *http.Request) any {
 	const base = "fake://ca/"
 	request := readSigned(r)
@@ -229,7 +230,7 @@ func (w *world) respond(header http.Header, r *http.Request) any {
 	switch {
 	case w.accounts[account] == acme.StatusDeactivated:
 		return acme.Problem{Type: acme.ProblemTypeUnauthorized, Status: http.StatusForbidden, Detail: "the account is deactivated"}
-	case request.KeyID != "" && w.accounts[account] == "": // as Caddy 2.6 responds
+	case request.KeyID != "" && w.accounts[account] == "": // Caddy 2.6 responds like this for an unknown account
 		return acme.Problem{Type: acme.ProblemTypeServerInternal, Status: http.StatusInternalServerError}
 	}
 	switch resource {

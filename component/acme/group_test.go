@@ -18,7 +18,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// link is the Group of a host with one other member.
+// These tests check how two gateway hosts coordinate ACME orders. Each host name has a record that both hosts replicate. A host locks
+// a name in that record before it orders, and host a is the leader because its name sorts first.
+
+// fakeChannel connects a host directly to one other host. If err is set, all requests fail.
 type link struct {
 	to  *scheduler
 	err error
@@ -34,7 +37,8 @@ func (l *link) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
 	return json.Marshal(l.to.answer(ctx, q))
 }
 
-// pair returns the hosts a and b, with their CAs. They have started an hour ago, do not run, and so ask no CA.
+// newHostPair returns two connected hosts that use the given CA URLs, and behave as if they had started an hour ago. Their background
+// tasks do not run, so they never contact a CA.
 func pair(t *testing.T, ofA, ofB string) (a, b *scheduler) {
 	t.Helper()
 	start := func(host, ca string) *scheduler {
@@ -53,6 +57,7 @@ func pair(t *testing.T, ofA, ofB string) (a, b *scheduler) {
 	return a, b
 }
 
+// lockName marks a.test as being ordered by this host, and replicates the record.
 func (s *scheduler) lock(ctx context.Context) *replica.Record {
 	r, _ := s.edit(ctx, "a.test", func(r *replica.Record) error {
 		r.State.Ordering, r.State.Started = s.cfg.Host, time.Now()
@@ -63,10 +68,11 @@ func (s *scheduler) lock(ctx context.Context) *replica.Record {
 
 const theCA, anotherCA = "https://ca.test", "https://another.test"
 
-// acme.ca is changed on one host after the other. Meanwhile they must not undo each other's work, which would use up the CA's limits.
+// The setting acme.ca is changed on one host after the other. Meanwhile, the hosts must not keep replacing each other's certificates
+// or cancelling each other's backoff. Host b, which started an hour ago, may only override what host a did before that start.
 func TestHostsWithDifferentCAs(t *testing.T) {
 	failed := &replica.Record{Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedAt: theCA, RetryAt: issuedAt.Add(60 * day)}}
-	for what, r := range map[string]*replica.Record{"certificate": issued(t, replica.State{}), "pause": failed} {
+	for what, r := range map[string]*replica.Record{"certificate": issued(t, replica.State{}), "backoff": failed} {
 		_, b := pair(t, theCA, anotherCA)
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b undoes the %s that a has got since b started", what)
@@ -110,13 +116,14 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 	solver := &sharedSolver{Manager: a.Manager, name: "a.test"}
 	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
 	if err != nil || solver.unreached == nil || b.challenges.set["a.test/t"] != "t.k" {
-		t.Errorf("%v; noted: %v; b answers %v", err, solver.unreached, b.challenges.set)
+		t.Errorf("error: %v; replication error: %v; tokens of b: %v", err, solver.unreached, b.challenges.set)
 	}
 }
 
 func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) {
 	a, b := pair(t, theCA, theCA)
 	a.store.Merge(issued(t, replica.State{Version: 1}))
+	// Replace the folder of b with an empty file.
 	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -140,10 +147,12 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 }
 
-// A daemon that restarts while its API server is away builds nothing, and so learns of no object that asks for a certificate.
+// A daemon that restarts while the Kubernetes API server (its source) is down cannot know which names need certificates. It must keep
+// renewing the certificates that its proxy still serves.
 func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	a, b := pair(t, theCA, theCA)
 	a.store.Merge(issued(t, replica.State{Version: 1}))
+	// The arguments name the objects in the proxy. An ACME certificate appears as "cert/@acme/<name>".
 	restart := func(pointers ...string) *Manager {
 		cfg := a.cfg
 		cfg.Served = func() []string { return issuedNames(pointers) }

@@ -25,7 +25,7 @@ func newKey() (crypto.Signer, replica.Key) {
 }
 
 func encodeKey(key crypto.Signer) replica.Key {
-	der, _ := x509.MarshalPKCS8PrivateKey(key) // it knows all types of this file
+	der, _ := x509.MarshalPKCS8PrivateKey(key) // cannot fail for RSA and ECDSA keys
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 

@@ -16,7 +16,10 @@ import (
 	"headgate/group/gossip"
 )
 
-// orderTimeout bounds an order, apart from the wait for a DNS record.
+// This file runs one ACME order. Each host name has a record that is replicated to all gateway hosts. A host locks the name by writing
+// its own name into the record's field State.Ordering, then talks to the CA, and finally stores the certificate or the failure.
+
+// orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
 const orderTimeout = 5 * time.Minute
 
 // timeoutOf returns how long the order of a name may take. Another host takes over an order that is older.
@@ -27,7 +30,7 @@ func (m *Manager) timeoutOf(name string) time.Duration {
 	return orderTimeout
 }
 
-// errTaken says that another host has the order of a name.
+// errLockedByOther means that another host is ordering the name.
 var errTaken = errors.New("another edge host orders it")
 
 func (m *Manager) owns(r *replica.Record) error {
@@ -37,16 +40,18 @@ func (m *Manager) owns(r *replica.Record) error {
 	return nil
 }
 
-// order gets the next certificate of a name, unless some host has changed the record since it was seen.
+// order locks a name and orders its next certificate. seen is the record on which the scheduler based its decision. If any host has
+// changed the record since then, order does nothing.
 func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace string) {
-	if m.challengeFor(seen.Name) == config.DNS01 { // before the order begins, so that this wait does not count against its timeout
+	// wait for the TXT record before locking the name, so that the wait does not count against the order's timeout
+	if m.challengeFor(seen.Name) == config.DNS01 {
 		release, err := m.txtRecords.acquire(ctx, m.dns.RecordName(ctx, seen.Name))
 		if err != nil {
 			return
 		}
 		defer release()
 	}
-	r, _ := m.edit(ctx, seen.Name, func(r *replica.Record) error { // a member that does not answer is told later
+	r, _ := m.edit(ctx, seen.Name, func(r *replica.Record) error { // an unreachable host fetches the lock later
 		if r.Digest() != seen.Digest() {
 			return errTaken
 		}
@@ -55,18 +60,20 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		r.State.Namespace, r.State.Started, r.State.Renewal = namespace, m.ca.now(), r.Leaf() != nil
 		return nil
 	})
-	if r == nil || m.owns(r) != nil { // also if a member had a newer certificate
+	if r == nil || m.owns(r) != nil { // the lock is also lost if another host turned out to have a newer certificate
 		return
 	}
 	issued, failed := m.obtain(ctx, r)
+	// Record nothing if a shutdown has interrupted the order, or if another host has taken it over.
 	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errTaken) {
 		return
 	}
 	m.conclude(ctx, r.Name, issued, failed)
 }
 
+// storeOutcome releases the lock, and stores the certificate or, if failed.err is set, the failure.
 func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issued, failed failure) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // a certificate is worth a later stop
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // do not lose a certificate to a shutdown
 	defer cancel()
 	r, err := m.edit(ctx, name, func(r *replica.Record) error {
 		if failed.err != nil && m.owns(r) != nil {
@@ -84,7 +91,7 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 		return nil
 	})
 	if r == nil {
-		if failed.err == nil { // the certificate cannot be used
+		if failed.err == nil { // the store has rejected the certificate, so record that as a failure
 			m.conclude(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
@@ -100,7 +107,7 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 	}
 }
 
-// noteSuccess updates the state of a record that still has its previous certificate.
+// recordSuccess clears the failures of a record. It must be called before the new certificate replaces the old certificate.
 func (m *Manager) noteSuccess(r *replica.Record) {
 	s := &r.State
 	s.Failure = ""
@@ -115,7 +122,8 @@ func (m *Manager) noteSuccess(r *replica.Record) {
 	}
 }
 
-// noteFailure stores why an order has failed, and when the next one follows.
+// recordFailure stores why an order has failed, and when to retry. RetryAt follows the backoff. EarliestRetry is the earliest time
+// that the CA's rate limits allow, even if the backoff is cut short.
 func (m *Manager) noteFailure(r *replica.Record, failed failure) {
 	s := &r.State
 	now := m.ca.now()
@@ -140,6 +148,8 @@ func (m *Manager) challengeFor(name string) config.Challenge {
 	return m.cfg.Challenge
 }
 
+// obtain runs the order with the right solver for the name. failed.err is nil on success. The other fields of failed are diagnostics,
+// which are collected in any case.
 func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica.Issued, failed failure) {
 	ctx, cancel := context.WithTimeout(ctx, m.timeoutOf(r.Name))
 	defer cancel()
@@ -150,7 +160,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &failed)
 		failed.elsewhere = solver.Doubt()
 	} else {
-		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // the CA decides, also if this host cannot resolve the name
+		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
 		failed.elsewhere = found.hint
 		failed.circumstances.Addresses = found.addresses
 		failed.circumstances.PointedHere = found.pointsHere
@@ -168,7 +178,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	return issued, failed
 }
 
-// attempt sends an order to the CA, and writes into failed what the CA's responses say about a failure.
+// attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
 	ctx, asked := withRefusals(ctx)
 	ctx, stop := withStallWatch(ctx, failed.challenge)
@@ -184,6 +194,8 @@ func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.S
 	return issued
 }
 
+// requestCertificate performs the ACME protocol. If the CA supports renewal information (ARI), the order names the certificate that it
+// replaces.
 func (m *Manager) request(ctx context.Context, client *acmez.Client, r *replica.Record) (replica.Issued, error) {
 	account, err := m.account(ctx)
 	if err != nil {
@@ -197,7 +209,8 @@ func (m *Manager) request(ctx context.Context, client *acmez.Client, r *replica.
 		order.Replaces = r.Leaf()
 	}
 	chains, err := client.ObtainCertificate(ctx, order)
-	// The CA may refuse to replace a certificate, for example one of an earlier account. After other errors, the next attempt does without.
+	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
+	// other error, the next attempt omits the field because State.Failure is set.
 	if failed := (failure{err: err}); order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.inValidation() {
 		order.Replaces = nil
 		chains, err = client.ObtainCertificate(ctx, order)

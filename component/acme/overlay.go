@@ -14,20 +14,23 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// overlay is the snapshot layer that adds each issued certificate as a Secret.
+// overlay makes the ACME certificates available to the daemon's reconcile loop. The loop builds the proxy's configuration from a
+// snapshot of the Kubernetes objects, and the overlay adds one synthetic Secret per certificate to each snapshot.
 type overlay struct {
 	*layers.Notifier
 
-	mu       sync.Mutex         // guards the rest
+	mu       sync.Mutex         // guards the fields below
 	issued   []*snapshot.Secret // sorted
 	problems []problem.Problem
-	// restoring holds the loop back while a host without records fetches them: its proxy may still have their certificates.
+	// restoring is set while a host without stored certificates fetches them from other hosts or from the cluster. The loop waits during
+	// that time, because it would otherwise remove certificates that the proxy is still serving.
 	restoring bool
-	// merged is the list below with issued inserted, or nil if issued has changed since. Most snapshots change only endpoints, and reuse it.
+	// merged caches baseSecrets with issued inserted, and is nil after issued has changed. The cache pays off because most snapshots
+	// change only endpoints.
 	below, merged []*snapshot.Secret
 }
 
-// Over implements layers.Layer.
+// Over implements layers.Layer. It returns base with the certificates added, and whether the result is complete.
 func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -60,6 +63,7 @@ func secretsOf(records []*replica.Record) []*snapshot.Secret {
 	return issued
 }
 
+// withSecrets returns a snapshot with the sorted Secrets inserted. They have a namespace of their own, so they form one contiguous block.
 func over(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
 	if len(issued) == 0 {
 		return s
@@ -83,7 +87,7 @@ func secretOf(r *replica.Record) *snapshot.Secret {
 
 func compareSecret(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
 
-// restored lets the loop go on.
+// markRestored lets the reconcile loop proceed.
 func (o *overlay) restored() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -99,14 +103,15 @@ func (o *overlay) isRestoring() bool {
 	return o.restoring
 }
 
-// Problems belong to the objects whose certificates are missing or not renewed.
+// Problems returns a warning for each Kubernetes object whose certificate could not be issued or renewed.
 func (m *Manager) Problems() []problem.Problem {
 	m.overlay.mu.Lock()
 	defer m.overlay.mu.Unlock()
 	return m.overlay.problems
 }
 
-// publish tells the loop of new certificates and problems. A Secret keeps its pointer while it stays the same.
+// publish updates the overlay, and notifies the reconcile loop of changes. An unchanged Secret keeps its pointer, because changes are
+// detected by comparing pointers.
 func (m *Manager) publish() {
 	o := &m.overlay
 	problems := m.findProblems()
@@ -140,7 +145,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.built {
-		return nil // no object is known that could have a problem
+		return nil // the Kubernetes objects have not been read yet
 	}
 	for _, order := range m.wanted {
 		r := m.store.Get(string(order.Name))

@@ -8,13 +8,14 @@ import (
 	"headgate/config"
 )
 
-// These limits apply to each lane. One namespace gets at most half of each.
+// These constants limit concurrent ACME orders. They apply separately to each lane (see below), and one namespace may use at most half
+// of each limit.
 const (
-	// maxOrders is how many orders start at once. An order makes room for the next one when it ends, or after startTime. By then it is
-	// usually waiting for the CA or for DNS, which can take up to an hour.
+	// maxOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just waiting
+	// for the CA or for DNS, which can take up to an hour.
 	maxOrders = 16
 	startTime = 2 * time.Second
-	// maxOpenOrders is how many orders are under way, including those that wait.
+	// maxOpenOrders limits all orders in progress, including the waiting orders.
 	maxOpenOrders = 128
 )
 
@@ -41,18 +42,18 @@ func (s *scheduler) prospectOf(r *replica.Record) prospect {
 	return promising
 }
 
-// candidate is a name that is due.
+// candidate is the record of a host name whose certificate is due to be ordered.
 type candidate struct {
 	*replica.Record
 	namespace string
 	prospect  prospect
 }
 
-// lane is a group of orders that compete with each other, and with no others. Names that fail, and names that wait for a slow DNS
-// provider, therefore never take the place of another name.
+// lane is a class of orders with its own limits. Separate lanes keep failing names, and names that wait for a slow DNS provider, from
+// blocking other names.
 type lane struct {
 	prospect prospect
-	byDNS    bool
+	byDNS    bool // the order uses the DNS-01 challenge
 }
 
 // openOrder is an order that this host is working on.
@@ -62,7 +63,7 @@ type openOrder struct {
 	started   time.Time
 }
 
-// hasRoomFor reports whether the limits of its lane allow another order. s.mu is held.
+// hasRoomFor reports whether the limits of its lane allow the next order. The caller holds s.mu.
 func (s *scheduler) hasRoomFor(next openOrder) bool {
 	var open, starting, ownOpen, ownStarting int
 	for _, o := range s.running {
@@ -84,7 +85,7 @@ func (s *scheduler) hasRoomFor(next openOrder) bool {
 	return open < maxOpenOrders && starting < maxOrders && ownOpen < maxOpenOrders/2 && ownStarting < maxOrders/2
 }
 
-// start begins the orders for which there is room, in the given order.
+// startOrders goes through the candidates in sequence, and starts an order for each that the limits allow.
 func (s *scheduler) start(ctx context.Context, due []candidate) {
 	for _, c := range due {
 		if !s.admit(c) {
@@ -103,10 +104,13 @@ func (s *scheduler) start(ctx context.Context, due []candidate) {
 // admit enters the order of a name into s.running, unless it has to wait.
 func (s *scheduler) admit(c candidate) bool {
 	next := openOrder{lane{c.prospect, s.challengeFor(c.Name) == config.DNS01}, c.namespace, time.Now()}
+	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
+	// is not enough, because the other order may run on another host.
 	if twin := twinOf(c.Name); next.lane.byDNS && s.challengeFor(twin) == config.DNS01 && s.isTaken(s.store.Get(twin)) {
-		return false // that order may run on another host, where the lock of the TXT record does not reach
+		return false
 	}
 	now := s.ca.now()
+	// With Let's Encrypt, retries of failing names draw from a token bucket, so that they cannot use up the account's order limit.
 	isRationed := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
 	if isRationed && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false

@@ -12,7 +12,7 @@ type rateLimit struct {
 // failedValidations is Let's Encrypt's limit for one name: five in an hour. It is applied to every CA.
 func failedValidations() rateLimit { return rateLimit{tokens: 5, refill: 12 * time.Minute} }
 
-// scheduledRetries is the third of Let's Encrypt's 300 orders in three hours that names which keep failing may use.
+// scheduledRetries limits the retries of failing names to 100 in three hours. That is a third of the 300 orders that Let's Encrypt allows.
 func scheduledRetries() rateLimit { return rateLimit{tokens: 100, refill: sharePeriod / 100} }
 
 // spend takes a token, and returns the new state of the bucket. An empty bucket stays empty.
@@ -26,7 +26,7 @@ func (l rateLimit) nextToken(fullAt time.Time) time.Time {
 	return fullAt.Add(-time.Duration(l.tokens-1) * l.refill)
 }
 
-// spent returns how many tokens the bucket lacks.
+// spent returns how many tokens are missing from the bucket, rounded up.
 func (l rateLimit) spent(fullAt, now time.Time) int {
 	return int((max(fullAt.Sub(now), 0) + l.refill - 1) / l.refill)
 }

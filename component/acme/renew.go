@@ -18,16 +18,16 @@ const (
 	everyName
 )
 
-// renewCounts says what renewAll has done with the names.
+// renewCounts counts the host names by what renewAll has done with them.
 type renewCounts struct {
 	ordered int
-	// limited names have to wait for the CA, for one of its limits, or for the share of their namespace.
+	// limited counts the names that must wait because the CA is unavailable, or because of a rate limit or their namespace's quota.
 	limited int
-	valid   int
+	valid   int // the names whose valid certificate was left alone
 }
 
-// renewAll has names ordered as soon as the CA's limits allow. It waits neither for the orders nor for the other hosts, which fetch the
-// changed records.
+// renewAll schedules certificate orders for as soon as the CA's rate limits allow. It only updates the stored record of each name, and
+// waits neither for the orders nor for the replication to other hosts.
 func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 	for _, d := range m.List() {
 		if d.State == Valid && scope != everyName {
@@ -54,17 +54,18 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 }
 
 func (m *Manager) renewValid(name string, now time.Time) {
-	_, _ = m.store.Edit(name, func(r *replica.Record) error { // it fails only for a certificate that cannot be used
+	// Edit only rejects unusable certificates, and the certificate does not change here
+	_, _ = m.store.Edit(name, func(r *replica.Record) error {
 		markForRenewal(r, now)
 		return nil
 	})
 }
 
-// markForRenewal makes a name due at once, whatever the CA has advised or a failure has set.
+// markForRenewal makes a name due at once. It overrides both the renewal time that the CA has suggested and the backoff after a failure.
 func markForRenewal(r *replica.Record, now time.Time) {
 	s := &r.State
 	s.RenewAt = now
-	s.Of = r.Issued.Number
+	s.Of = r.Issued.Number // RenewAt applies only to the current certificate
 	s.Forced = true
 	s.RetryAt = time.Time{}
 	s.Failure = ""

@@ -10,11 +10,12 @@ import (
 	"headgate/gateway/pki"
 )
 
-// This file says when one certificate replaces another in the store. A record holds a single certificate, so a replacement cannot be
-// undone. Which certificate a host is served with is decided elsewhere, by gateway/compose.
+// This file decides when a new certificate replaces the stored certificate of a host name. The name's record holds a single
+// certificate, so a replacement cannot be undone. gateway/compose decides separately whether the proxy uses this certificate or
+// another one.
 
-// isStagingCA reports whether a directory belongs to a well-known test environment, whose certificates no client trusts. A private CA
-// is not one: its administrator has made the clients trust it.
+// isStagingCA reports whether an ACME directory URL belongs to a well-known test environment, whose certificates no client trusts. A
+// private CA does not count as staging, because its administrator has made the clients trust it.
 func isStagingCA(directory string) bool {
 	const googleStaging = "https://dv.acme-v02.test-api.pki.goog/directory"
 	return directory == config.ACME{CA: "staging"}.Directory() || directory == googleStaging
@@ -53,10 +54,10 @@ func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
 	return r.Issued.CA != m.cfg.Directory()
 }
 
-// adopt puts the certificate that an order has brought into the record. issued is empty after a failed order.
+// storeCertificate puts the result of an order into the record. issued is empty after a failed order.
 //
-// A staging certificate is dropped if the record has a trusted one. The name then pauses until that one expires, or until acme.ca
-// changes: a pause holds only for the CA in FailedAt.
+// A staging certificate is discarded if the record has a trusted certificate. The name is then not ordered again until the trusted
+// certificate expires or the setting acme.ca changes. This reuses the backoff fields: RetryAt only applies to the CA in FailedCA.
 func (m *Manager) adopt(r *replica.Record, issued replica.Issued) {
 	switch {
 	case issued.Key == nil:
@@ -64,7 +65,7 @@ func (m *Manager) adopt(r *replica.Record, issued replica.Issued) {
 		r.State.FailedAt = issued.CA
 		r.State.RetryAt = r.Leaf().NotAfter
 		r.State.Forced = false
-		r.State.Of = 0 // an order that was forced has been carried out, and the usual time of renewal applies again
+		r.State.Of = 0 // a forced renewal is now done, so the default renewal time applies again
 	case issued.Number > r.Issued.Number:
 		r.Issued = issued
 	}

@@ -13,18 +13,22 @@ import (
 	"headgate/gateway/filter"
 )
 
-// A name whose DNS or settings change all the time must not be retried without end: Let's Encrypt pauses a name after 1,152 failed
-// validations in a row. These limits count from the first failure of a name, or from the daemon's start.
+// After a failed certificate order, a host name waits with exponential backoff. This file ends that backoff early when a likely cause
+// of the failure has changed: the name's DNS addresses, or the ACME settings.
+//
+// Early retries are limited, because Let's Encrypt blocks a name after 1,152 failed validations in a row. The limits count from the
+// name's first failure, or from the daemon's start.
 const (
 	maxEarlyRetries = 10
-	// maxGuesses applies if the new addresses are not this gateway's. They may lead here through NAT, or be a CDN's that rotate.
+	// maxGuesses limits the retries after DNS has changed to addresses that are not this gateway's. Such addresses may reach the gateway
+	// through NAT, but they may also belong to a CDN that changes them all the time.
 	maxGuesses = 3
 )
 
-// earlyRetries counts how often the pause of a name was ended early.
+// earlyRetries counts a name's early retries, for maxEarlyRetries and maxGuesses.
 type earlyRetries struct{ all, guesses int }
 
-// retryAfterChanges ends the pause of each name whose order has failed under other circumstances than the current ones.
+// retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
 func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) {
 	counts := map[string]earlyRetries{}
 	var settings settingsVersion
@@ -43,7 +47,8 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		canCompare := isKnown && failedWith.Settings != "" && seen.at.After(r.State.Started)
 		var reason string
 		switch {
-		// A failure that is younger than this host's settings comes from a host with other ones. The two must not retry in turns.
+		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
+		// hosts would keep retrying each other's failures.
 		case failedWith.Settings != settings.hash && now.Sub(r.State.Started) > time.Since(settings.since):
 			reason = "the settings have changed"
 		case canCompare && seen.pointsHere && !failedWith.PointedHere:
@@ -63,11 +68,12 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 	s.retriedEarly = counts
 }
 
-// waitsAfterFailure reports whether a name is in a pause, or waits for its turn among the scheduled retries.
+// waitsAfterFailure reports whether a name's last order has failed, and no new order has started yet.
 func waitsAfterFailure(r *replica.Record) bool { return r.State.Failures > 0 && r.State.Ordering == "" }
 
-// endPause has a name ordered as soon as the CA's limits allow, unless its record has changed since it was seen. If that order fails,
-// the pauses start at a minute again, because the CA's resolver may still have had the old addresses. The other hosts fetch the change.
+// endBackoff schedules a retry for as soon as the CA's rate limits allow, unless the record has changed since the caller read it. It
+// also resets the backoff to a minute, because the retry may fail only because the CA's resolver has cached the old addresses. The
+// other hosts fetch the changed record later.
 func (m *Manager) endPause(seen *replica.Record) (retryAt time.Time, ended bool) {
 	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
@@ -81,7 +87,7 @@ func (m *Manager) endPause(seen *replica.Record) (retryAt time.Time, ended bool)
 	return retryAt, err == nil
 }
 
-// retryFailed ends the pauses of all names.
+// retryFailed ends the backoff of all names.
 func (m *Manager) retryFailed() {
 	for _, r := range m.store.All() {
 		if waitsAfterFailure(r) {
@@ -102,12 +108,13 @@ type settingsWatch struct {
 	last settingsVersion
 }
 
-// currentSettings also covers the files that the settings name, because credentials and hooks are read at each use. It looks only at
-// their metadata, so the hash reveals nothing about a secret, and a corrected owner or mode counts as a change.
+// currentSettings returns a hash of the ACME settings. It covers the files that they name, because credentials and hooks are read at
+// each use. Only the files' metadata is hashed, so the hash reveals nothing about a secret, and a corrected owner or mode counts as a
+// change.
 func (m *Manager) currentSettings() settingsVersion {
 	relevant := m.cfg.ACME
-	relevant.Domains, relevant.Namespaces, relevant.Wildcards = nil, nil, nil // they only choose the names
-	text, _ := json.Marshal([]any{relevant, m.cfg.Resolver, m.cfg.Listeners}) // no type in it can fail
+	relevant.Domains, relevant.Namespaces, relevant.Wildcards = nil, nil, nil // these select names, and cannot make an order fail
+	text, _ := json.Marshal([]any{relevant, m.cfg.Resolver, m.cfg.Listeners}) // cannot fail for these types
 	for _, named := range (config.Config{ACME: relevant}).Paths() {
 		for _, path := range named.Paths {
 			if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {

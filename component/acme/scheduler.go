@@ -14,42 +14,46 @@ import (
 )
 
 const (
-	// keepTime is how long a record stays after its certificate has ended and its last order began.
+	// recordRetention is how long a record is kept after its certificate has expired and its last order began.
 	keepTime   = 7 * 24 * time.Hour
-	pollPeriod = time.Second
+	pollPeriod = time.Second // the minimum time between two syncs with the other hosts
 )
 
-// scheduler decides what is ordered when. It belongs to the goroutine of Manager.schedule.
+// scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
+//
+// Each host name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only the leader of
+// the group starts orders. It locks a name by writing its own name into the record's field State.Ordering.
 type scheduler struct {
 	*Manager
 	orders *sync.WaitGroup
-	locks  map[string]seenLock
-	// asking is set while a goroutine asks the CA for advice. That one has advice.
+	locks  map[string]seenLock // the locks of other hosts, by name
+	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
 	asking atomic.Bool
 	advice map[string]advised
 
 	addresses    addressWatch
 	retriedEarly map[string]earlyRetries
-	// retriesFullAt is the state of the limit scheduledRetries.
+	// retriesFullAt is the state of the token bucket scheduledRetries.
 	retriesFullAt time.Time
 
 	polled             time.Time
-	groupErr, writeErr error
-	skew               time.Duration // when it was last reported
+	groupErr, writeErr error         // the last errors from syncing with other hosts and with the cluster
+	skew               time.Duration // the last reported difference between this host's clock and the CA's
 }
 
-// seenLock is since when this host has known an order of another one.
+// seenLock tracks another host's lock, so that it can time out. started identifies the order, and since is when this host first saw it.
 type seenLock struct {
 	started, since time.Time
 }
 
-// round starts what is due, and updates what others see.
+// runRound starts the orders that are due, and publishes the current certificates, problems and faults.
 func (s *scheduler) round(ctx context.Context) {
 	s.dropOwnLocks()
-	_ = s.challenges.present(ctx) // the host that orders reports it
+	_ = s.challenges.present(ctx) // a failure is reported by the host that runs the order
 	if time.Since(s.polled) >= pollPeriod {
 		s.exchange(ctx)
 	}
+	// The list of certificates is complete once the other hosts and the cluster have been read, or have had enough time.
 	restored := s.group.met() && (!errors.Is(s.unlisted(), errStarting) || time.Since(s.group.began) > joinTime)
 	defer func() {
 		if s.publish(); restored {
@@ -99,13 +103,13 @@ func (s *scheduler) round(ctx context.Context) {
 	s.faults = faults
 }
 
-// dropOwnLocks ends the orders that this host began before a restart, which the others would wait for.
+// dropOwnLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
 func (s *scheduler) dropOwnLocks() {
 	for _, r := range s.store.All() {
 		if r.State.Ordering != s.cfg.Host {
 			continue
 		}
-		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the others fetch it
+		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the other hosts fetch the change later
 			if r.State.Ordering != s.cfg.Host || s.isTaken(r) {
 				return errUnchanged
 			}
@@ -116,9 +120,9 @@ func (s *scheduler) dropOwnLocks() {
 	}
 }
 
-// exchange aligns the records with the other hosts and the cluster.
+// syncRecords removes obsolete records, and syncs the rest with the other hosts and with their copies in the cluster.
 func (s *scheduler) exchange(ctx context.Context) {
-	if s.ca.condition() == nil { // else the time may be wrong
+	if s.ca.condition() == nil { // only with the CA's time, because a wrong local clock could delete valid certificates
 		now := s.ca.now()
 		if err := s.store.Expire(func(r *replica.Record) bool { return isObsolete(r, now) }); err != nil {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
@@ -139,7 +143,8 @@ func isObsolete(r *replica.Record, now time.Time) bool {
 		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > keepTime)
 }
 
-// findFaults leaves out a CA that does not answer: no host could do better, and the objects that it hurts get a problem.
+// findFaults lists this host's ACME problems for its status. An unreachable CA is not listed, because it affects all hosts alike, and
+// is reported on the Kubernetes objects that need a certificate.
 func (s *scheduler) findFaults() (faults []string) {
 	var unreadable error
 	if s.cfg.Cluster != nil {
@@ -152,7 +157,7 @@ func (s *scheduler) findFaults() (faults []string) {
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
 		if (skew - s.skew).Abs() > toleratedSkew {
-			s.ca.doubt() // a host that was suspended has missed some time
+			s.ca.doubt() // read the CA's clock again, because the estimate falls behind while a host is suspended
 		}
 		s.skew = skew
 		faults = append(faults, fmt.Sprintf("this host's clock differs from the CA's by %s; correct it", skew.Abs().Round(time.Minute)))
@@ -160,7 +165,7 @@ func (s *scheduler) findFaults() (faults []string) {
 	return faults
 }
 
-// renewal is when the certificate of a record is to be replaced: as the CA advises, or else after two thirds of its life.
+// renewalTime returns when to replace a certificate: at the stored time if there is one, and otherwise after two thirds of its lifetime.
 func renewal(r *replica.Record) time.Time {
 	if r.State.Of == r.Issued.Number {
 		return r.State.RenewAt
@@ -170,31 +175,35 @@ func renewal(r *replica.Record) time.Time {
 }
 
 const (
-	// leastLife keeps a CA whose certificates are due at once from being asked without pause.
+	// minRenewalAge prevents a loop of orders if a CA issues certificates that are due at once.
 	leastLife = time.Minute
-	// longestCourtesy bounds the wait for a host that may be gone for good. A CA that is about to revoke gives one day.
+	// maxPartitionDelay limits how long a renewal waits for an unreachable host, which may be gone for good. It is below the one day of
+	// notice that a CA gives before it revokes a certificate.
 	longestCourtesy = 12 * time.Hour
 )
 
+// isDue reports whether a name should be ordered now.
 func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	ca := s.cfg.Directory()
 	state := &r.State
 	leaf := r.Leaf()
-	ordered := time.Unix(r.Issued.Number, 0)
+	ordered := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
 	switch {
+	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA.
 	case s.isTaken(r), now.Before(state.RetryAt) && (state.FailedAt == ca || !s.group.outdates(state.Writer, now.Sub(state.Started))):
 		return false
+	// Order at once if there is no certificate, if a renewal was forced, or if this host has switched to another CA.
 	case leaf == nil, state.Forced && state.Of == r.Issued.Number, s.comesFromOtherCA(r) && s.group.outdates(r.Issued.By, now.Sub(ordered)):
 		return true
 	}
 	at := renewal(r)
-	if s.isCutOffFrom(r.Issued.By) { // that host may renew, too
+	if s.isCutOffFrom(r.Issued.By) { // the host that ordered last may be renewing too, so wait to avoid a duplicate
 		at = at.Add(min(leaf.NotAfter.Sub(at)/2, longestCourtesy))
 	}
 	return !now.Before(at) && !now.Before(ordered.Add(min(leastLife, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
 }
 
-// isCutOffFrom reports whether a host would not learn of an order of this one.
+// isCutOffFrom reports whether this host cannot currently exchange records with the given host.
 func (s *scheduler) isCutOffFrom(host string) bool {
 	if s.cfg.Group == nil && s.cfg.Cluster != nil {
 		_, err := s.cfg.Cluster.Condition()
@@ -203,7 +212,7 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 	return s.cfg.Group != nil && !s.group.hears(host)
 }
 
-// isTaken reports whether some host is at work on a name.
+// isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
 func (s *scheduler) isTaken(r *replica.Record) bool {
 	by := r.State.Ordering
 	if by == "" || by == s.cfg.Host || s.group.gone(by) {

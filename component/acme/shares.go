@@ -13,15 +13,21 @@ import (
 	"headgate/config"
 )
 
+// All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
+// namespace, and new certificates per registered domain. Renewals are exempt from both.
+//
+// A name's prospect says how likely its order is to succeed. From best to worst, it is promising, doubtful (DNS points elsewhere) or
+// failedBefore. Names with a worse prospect do not use up the quota of names with a better prospect.
+
 const (
-	// sharePeriod is what acme.ordersPerNamespace counts over: that of Let's Encrypt's limit for an account.
+	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
 	sharePeriod = 3 * time.Hour
-	// domainPeriod is what acme.certificatesPerDomain counts over.
+	// domainPeriod is the window of the setting acme.certificatesPerDomain.
 	domainPeriod = 7 * 24 * time.Hour
 )
 
-// withinShares returns the names that may be ordered, and notes in held why the others may not. The result is sorted by prospect.
-// Within a prospect, renewals come first and the namespaces take turns. Retries are sorted by how long they have been due.
+// applyQuotas returns the names that may be ordered, and stores the reason for each other name in postponed. The result is sorted by
+// prospect. Within a prospect, renewals come first, and the namespaces take turns. Retries are sorted by how long they have been due.
 func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string]string) (admitted []candidate) {
 	if len(due) == 0 {
 		return nil
@@ -51,7 +57,7 @@ func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string
 // tally counts names by their prospect.
 type tally [prospects]int
 
-// against returns how many names count against one with the prospect p. Names that are more likely to fail do not.
+// atLeastAsGood returns the number of names whose prospect is p or better.
 func (t tally) against(p prospect) (count int) {
 	for _, n := range t[:p+1] {
 		count += n
@@ -86,12 +92,13 @@ func (s *scheduler) countOrders(now time.Time) namespaceShares {
 	return shares
 }
 
-// includes reports whether a name is already counted, so that another attempt is free.
+// includes reports whether a name already counts against the quota, so that another attempt costs nothing.
 func (n namespaceShares) includes(r *replica.Record) bool {
 	return !r.State.Renewal && n.now.Sub(r.State.Started) < sharePeriod
 }
 
-// refusal returns "" if the namespace may order the name. With its failing names, a namespace gets at most twice the limit.
+// denyReason returns why the namespace may not order the name, or "" if it may. Counting all prospects together, a namespace gets at
+// most twice the limit.
 func (n namespaceShares) refusal(c candidate) string {
 	used := n.used[c.namespace]
 	if c.Leaf() != nil || n.includes(c.Record) || used.against(c.prospect) < n.limit && used.against(failedBefore) < 2*n.limit {
@@ -114,12 +121,12 @@ func (n namespaceShares) add(c candidate) int {
 
 // domainShares divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
 type domainShares struct {
-	limit rateLimit // it has no tokens if the CA has no such limit
+	limit rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
 	now   time.Time
 	isNew func(*replica.Record) bool
-	// fullAt is the state of the CA's bucket for each domain, as far as the stored certificates show it.
+	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
-	// issued counts the new certificates of the last week. ordered and orderedBy count the orders that may bring another one.
+	// issued counts the new certificates of the last week. ordered and orderedBy count the orders that are running or admitted.
 	issued    map[domainUser]int
 	ordered   map[string]tally
 	orderedBy map[domainUser]tally
@@ -134,8 +141,8 @@ func registeredDomain(name string) string {
 	return cmp.Or(domain, name)
 }
 
-// isNewToCA reports whether the next certificate of a name is counted against the limit of its domain. A renewal is not. Neither is the
-// replacement of any other certificate that clients trust, because a share must not let that certificate expire.
+// isNewToCA reports whether a name's next certificate counts against the quota of its domain. Only a first certificate, or the
+// replacement of a staging certificate, counts. A quota must never make a trusted certificate expire.
 func (m *Manager) isNewToCA(r *replica.Record) bool {
 	staging := config.ACME{CA: "staging"}.Directory()
 	return r.Leaf() == nil || r.Issued.CA == staging && m.cfg.Directory() != staging
@@ -172,8 +179,9 @@ func (s *scheduler) countCertificates(now time.Time) domainShares {
 
 func (d domainShares) appliesTo(c candidate) bool { return d.limit.tokens > 0 && d.isNew(c.Record) }
 
-// refusal returns "" if the namespace may have another certificate. It may use four fifths of what the other namespaces leave: with a
-// limit of 50, the first namespace gets 40, the second 8 and the third 2. A wildcard is never held back, because it is the remedy.
+// denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the
+// other namespaces leave: with a limit of 50, the first gets 40, the second 8 and the third 2. A wildcard is never denied, because it
+// is the recommended way to stay within the limit.
 func (d domainShares) refusal(c candidate) string {
 	if !d.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
 		return ""
@@ -183,7 +191,7 @@ func (d domainShares) refusal(c candidate) string {
 	spent := d.limit.spent(d.fullAt[domain], d.now)
 	free := d.limit.tokens - spent - d.ordered[domain].against(c.prospect)
 	own := min(d.issued[user], spent) + d.orderedBy[user].against(c.prospect)
-	if own < 4*free {
+	if own < 4*free { // the same as own < 4/5 * (own + free)
 		return ""
 	}
 	who := "namespace " + c.namespace + " has used its share"

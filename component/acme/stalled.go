@@ -19,10 +19,10 @@ import (
 // it retries. Vault retries for minutes, and step-ca never closes the challenge. acmez would poll until the order's deadline, and does
 // not report the challenge's error, so the watch reads that error from the CA's responses.
 type stallWatch struct {
-	patience time.Duration
+	patience time.Duration // how long a challenge may stay open after its first error
 	giveUp   context.CancelCauseFunc
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	timer  *time.Timer
 	latest acme.Problem
 }
@@ -34,7 +34,7 @@ func withStallWatch(ctx context.Context, challenge config.Challenge) (_ context.
 	ctx, cancel := context.WithCancelCause(ctx)
 	watch := &stallWatch{patience: 10 * time.Second, giveUp: cancel}
 	if challenge == config.DNS01 {
-		watch.patience = time.Minute // the CA's next attempt may succeed, once its resolver has dropped an old answer
+		watch.patience = time.Minute // the CA's next attempt may succeed, once its resolver's cache has expired
 	}
 	return context.WithValue(ctx, stallWatchKey{}, watch), func() {
 		watch.reset()
@@ -48,7 +48,7 @@ func (w *stallWatch) inspect(response *http.Response) {
 		return
 	}
 	const maxBytes = 64 << 10
-	head, _ := io.ReadAll(io.LimitReader(response.Body, maxBytes)) // acmez gets the error when it reads on
+	head, _ := io.ReadAll(io.LimitReader(response.Body, maxBytes)) // acmez gets any read error when it reads the rest
 	response.Body = struct {
 		io.Reader
 		io.Closer
@@ -77,10 +77,11 @@ func (w *stallWatch) inspect(response *http.Response) {
 	}
 }
 
+// recordError stores the challenge's latest error, and starts the timeout unless it is already running.
 func (w *stallWatch) noteError(problem acme.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	problem.Resource = acme.Authorization{} // as acmez marks a failed validation
+	problem.Resource = acme.Authorization{} // this is how acmez marks an error as a failed validation
 	w.latest = problem
 	if w.timer == nil {
 		w.timer = time.AfterFunc(w.patience, func() {

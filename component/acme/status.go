@@ -16,21 +16,21 @@ import (
 	"headgate/gateway/pki"
 )
 
-// Managed is a name whose certificate ACME provides.
+// Managed is the status of a host name whose certificate ACME provides.
 type Managed struct {
 	Name string `json:"name"`
 	// State is valid, pending or failing. A certificate that is due for renewal is pending, and one that cannot be ordered or renewed
 	// is failing.
 	State string `json:"state"`
-	// Object is one that serves the name. It is empty until the source has been read.
+	// Object is one of the Kubernetes objects that use the name. It is empty until the daemon has read the objects.
 	Object string `json:"object"`
 	// Issuer and NotAfter are left out until there is a certificate.
 	Issuer   string    `json:"issuer,omitempty"`
 	NotAfter time.Time `json:"notAfter,omitzero"`
-	// NextOrder is when it is renewed, or tried again.
+	// NextOrder is the time of the next renewal or retry.
 	NextOrder time.Time `json:"nextOrder,omitzero"`
 	Error     string    `json:"error,omitempty"`
-	// Imported is set until ACME has replaced a certificate from headgate certificates import.
+	// Imported is set while the certificate is one that `headgate certificates import` has stored.
 	Imported bool `json:"imported,omitempty"`
 	// Note says what the administrator should know about a name that is not failing.
 	Note string `json:"note,omitempty"`
@@ -45,7 +45,8 @@ const (
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// obstacle says why a name does not get its certificate. m.mu is held.
+// blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
+// The caller holds m.mu.
 func (m *Manager) obstacle(r *replica.Record) string {
 	if m.outlastsStaging(r) && m.ca.now().After(renewal(r)) {
 		return stagingNote
@@ -56,7 +57,7 @@ func (m *Manager) obstacle(r *replica.Record) string {
 	return cmp.Or(m.held[r.Name], r.State.Failure)
 }
 
-// List is sorted by name. A nil Manager has none.
+// List returns the status of all managed names, sorted by name. It returns nil for a nil Manager, which means that ACME is off.
 func (m *Manager) List() (list []Managed) {
 	if m == nil {
 		return nil
@@ -78,7 +79,7 @@ func (m *Manager) describe(order claim.Order) Managed {
 		d.Object = order.Object.String()
 	}
 	if d.Error == r.State.Failure {
-		d.Error = withLink(r.State)
+		d.Error = withLink(r.State) // administrators may see the CA's private link, which is hidden from tenants
 	}
 	if leaf := r.Leaf(); leaf != nil {
 		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewal(r)
@@ -87,7 +88,7 @@ func (m *Manager) describe(order claim.Order) Managed {
 			d.NextOrder = r.State.RetryAt
 			d.Note = stagingNote
 		} else if m.comesFromOtherCA(r) {
-			d.NextOrder = leaf.NotBefore
+			d.NextOrder = leaf.NotBefore // a time in the past, because the replacement is due at once
 		}
 		if m.ca.now().Before(d.NextOrder) {
 			d.State = Valid
@@ -99,17 +100,17 @@ func (m *Manager) describe(order claim.Order) Managed {
 	return d
 }
 
-// Faults says what is wrong with this host's part in ACME.
+// Faults returns this host's current ACME problems, such as a folder that cannot be written.
 func (m *Manager) Faults() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.faults
 }
 
-// ErrUnknown is about a name that ACME does not manage.
+// ErrUnknown means that ACME does not manage the given name.
 var ErrUnknown = errors.New("ACME manages no certificate of that name; write one that headgate certificates lists")
 
-// Renew has a name ordered now, also one that waits after a failure. It does not wait for the order.
+// Renew schedules an order for the name at once, even during the backoff after a failure. It does not wait for the order.
 func (m *Manager) Renew(ctx context.Context, name string) error {
 	if !slices.ContainsFunc(m.List(), func(d Managed) bool { return d.Name == name }) {
 		return ErrUnknown
@@ -125,10 +126,10 @@ func (m *Manager) force(ctx context.Context, name string) error {
 	if r == nil {
 		return err
 	}
-	return nil // the other hosts fetch what they miss
+	return nil // a replication error is harmless, because other hosts fetch missed changes
 }
 
-// Reasons are those for a revocation (RFC 5280 section 5.3.1).
+// RevocationReasons maps the names of the supported reasons to their codes (RFC 5280 section 5.3.1).
 func Reasons() map[string]int {
 	return map[string]int{
 		"unspecified": acme.ReasonUnspecified, "keyCompromise": acme.ReasonKeyCompromise, "superseded": acme.ReasonSuperseded,
@@ -136,7 +137,8 @@ func Reasons() map[string]int {
 	}
 }
 
-// Revoke revokes the certificate of a name, also one that no object asks for any more. If one does, it gets a new certificate with a new key.
+// Revoke revokes the certificate of a name, even if the name is no longer in use. A name that is still in use then gets a new
+// certificate with a new key.
 func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	if m == nil || m.store.Get(name).Leaf() == nil {
 		return ErrUnknown
@@ -158,8 +160,9 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	return m.force(ctx, name)
 }
 
-// revokeAtCA signs the request with the account's key, unless the certificate's key is compromised. A signature with that key proves the
-// compromise and needs no account. Let's Encrypt records keyCompromise for every request that is signed so, whatever its reason.
+// revokeAtCA sends the revocation. For the reason keyCompromise, it signs with the certificate's own key, which proves the compromise
+// and needs no account. For other reasons, it signs with the account's key, because Let's Encrypt records keyCompromise for every
+// request that is signed with the certificate's key.
 func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int) error {
 	var account acme.Account
 	var signer crypto.Signer

@@ -10,7 +10,8 @@ import (
 	"headgate/component/acme/dns01"
 )
 
-// twinOf returns the name that is validated with the same TXT record: *.example.com for example.com, and the other way round.
+// twinOf returns the other name that the DNS-01 challenge validates with the same TXT record: *.example.com for example.com, and the
+// other way round.
 func twinOf(name string) string {
 	if domain, isWildcard := strings.CutPrefix(name, "*."); isWildcard {
 		return domain
@@ -53,10 +54,10 @@ func (l *recordLocks) acquire(ctx context.Context, record string) (release func(
 	}, nil
 }
 
-// dnsSolver limits how many records are being added at once, because each may run a program.
+// dnsSolver limits how many TXT records are added concurrently, because each addition may run an external program.
 type dnsSolver struct {
 	*dns01.Solver
-	adding chan struct{}
+	adding chan struct{} // a semaphore that all orders share
 }
 
 func (m *Manager) newDNSSolver() dnsSolver {
