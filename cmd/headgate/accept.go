@@ -8,6 +8,7 @@ import (
 	"headgate/api/admin"
 )
 
+// newAccept builds `headgate accept`. When the daemon distrusts a change, such as a sudden mass deletion, this command confirms it.
 func newAccept() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{

@@ -29,7 +29,8 @@ Exit codes:
   2  the daemon does not respond, or this user has no access to it
   3  invalid usage or configuration`
 
-// changeFlags are those of apply, delete and rollback.
+// changeFlags holds the flags that the commands apply, delete and rollback share. These commands manage manifests: named files of
+// Kubernetes objects that the daemon stores on this host.
 type changeFlags struct {
 	output        output
 	dryRun, force bool
@@ -44,7 +45,7 @@ func (f *changeFlags) add(cmd *cobra.Command) *cobra.Command {
 	return withCallFlags(cmd, &f.output)
 }
 
-// send completes the request with the flags, and prints the result.
+// send adds the flags to a request, sends it to the daemon, and prints the result.
 func (f *changeFlags) send(cmd *cobra.Command, r admin.Request, query url.Values) error {
 	query.Set("dryRun", strconv.FormatBool(f.dryRun))
 	query.Set("force", strconv.FormatBool(f.force))
@@ -67,7 +68,8 @@ func (f *changeFlags) send(cmd *cobra.Command, r admin.Request, query url.Values
 	return nil
 }
 
-// manifestPath gives the path in the API of the manifest that an argument or else a file names.
+// manifestPath returns the API path of a manifest. The name comes from the first argument or, without one, from the file name:
+// Shop.yaml becomes /manifests/shop. A plugin keeps its extension .lua.
 func manifestPath(args []string, file string) (string, error) {
 	name := strings.ToLower(strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)))
 	if len(args) > 0 {
@@ -84,7 +86,7 @@ func manifestPath(args []string, file string) (string, error) {
 	return "/manifests/" + name, nil
 }
 
-// oneFile is the value of -f. A second -f is refused instead of replacing the first.
+// singleFileFlag is the value of -f. It rejects a second -f instead of silently replacing the first.
 type oneFile string
 
 func (f *oneFile) String() string { return string(*f) }
@@ -124,7 +126,8 @@ Otherwise apply prints what changed, and returns when the proxy serves it. 'head
 You can use apply in addition to a cluster or a folder, or on its own (set standalone in the configuration). Nothing
 is sent to the cluster or to other hosts, so run the command on each host.
 
-A file whose name ends in .lua is a plugin, and is stored under that name. Only root and the daemon's user may change one.` + exitCodesOfChanges,
+A file whose name ends in .lua is a plugin, and is stored under that name. Only root and the daemon's user may change one.` +
+			exitCodesOfChanges,
 		Example: `  headgate apply -f shop.yaml
   headgate apply -f shop.yaml --dry-run
   headgate apply -f tenant.lua

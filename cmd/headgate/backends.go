@@ -53,6 +53,7 @@ Exit codes:
 			if args[0] == "" {
 				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
+			// The API calls the endpoints of an upstream "peers".
 			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), Alias: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
 			return printCall(cmd, output, request, text.Endpoints)
 		},
@@ -62,7 +63,8 @@ Exit codes:
 	return cmd
 }
 
-// asked adds the exit code to the error of a request to the daemon.
+// daemonCallError attaches an exit code to the error of a request to the daemon: 1 if the daemon refused the request, and 2 if it
+// could not be reached.
 func asked(err error) error {
 	if errors.Is(err, admin.ErrRefused) {
 		return failed(err)

@@ -84,7 +84,8 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 	return failed(err)
 }
 
-// subject loads the configuration from its file. It does not fall back to the last accepted copy, which only the daemon's user vouches for.
+// subject returns what to back up: the configuration and the extra paths. It loads the configuration only from its file. It never
+// falls back to the daemon's last accepted copy, because this command runs as root and the daemon's user can modify that copy.
 func (f *backupFlags) subject() (backup.Subject, error) {
 	s := backup.Subject{Version: version, Now: time.Now()}
 	var err error
@@ -108,7 +109,8 @@ func isTerminalOutput(cmd *cobra.Command) bool {
 	return isFile && setup.IsTerminal(file)
 }
 
-// writeBackupFile never overwrites a file, so it cannot destroy an earlier backup or follow somebody's link.
+// writeBackupFile writes the archive to a new file. It refuses an existing path, so it can neither destroy an earlier backup nor
+// follow a symbolic link that another user has planted.
 func writeBackupFile(path string, archive *backup.Archive) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {

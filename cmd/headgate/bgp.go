@@ -54,6 +54,7 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
+			// Also report if the running process has not applied the BGP settings of the configuration.
 			if what, fix := process.UnappliedBGP(c); what != "" {
 				s.Problems = append(s.Problems, what+": "+fix)
 			}

@@ -24,7 +24,7 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// shortestToken is the least lifetime that the API server accepts.
+// minTokenLifetime is the shortest token lifetime that the API server accepts.
 const shortestToken = 10 * time.Minute
 
 type bootstrapFlags struct {
@@ -127,6 +127,7 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return failed(err)
 	}
+	// Without --secrets, keep the mode that the cluster already has.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
 		plan.Roles.GrantedSecrets = byGrant
 	}
@@ -165,6 +166,7 @@ func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer,
 
 func (f *bootstrapFlags) fileOf(host string) string { return filepath.Join(f.out, host+".kubeconfig") }
 
+// buildPlan validates the flags, and returns the description of the objects to create in the cluster.
 func (f *bootstrapFlags) plan(cmd *cobra.Command, c config.Config) (clustersetup.Plan, error) {
 	roles, err := f.roles.options(cmd, c)
 	if err != nil {
@@ -221,7 +223,8 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 	return nil
 }
 
-// checkOverwrite keeps a slip such as --out ~/.kube/config from destroying the administrator's credentials.
+// checkOverwrite returns an error if path exists and is not a kubeconfig that bootstrap has written. This keeps a mistake such as
+// --out ~/.kube/config from destroying the administrator's credentials.
 func checkOverwrite(path string) error {
 	existing, err := kubewatch.ReadKubeconfig(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && existing.CurrentContext == clustersetup.ContextName && len(existing.Contexts) == 1 {

@@ -10,6 +10,7 @@ import (
 	"headgate/api/admin"
 )
 
+// exitCodesOfCalls ends the help text of the commands that only call the daemon's API.
 const exitCodesOfCalls = `
 
 Exit codes:
@@ -18,7 +19,7 @@ Exit codes:
   2  the daemon does not respond, or this user has no access to it
   3  invalid usage or configuration`
 
-// callAPI sends a request to the daemon of this host. An error has an exit code.
+// callAPI sends a request to the daemon on this host, and decodes the response. A returned error carries the command's exit code.
 func callAPI[T any](cmd *cobra.Command, r admin.Request) (answer T, err error) {
 	dir, err := runtimeDir(cmd)
 	if err != nil {
@@ -30,7 +31,7 @@ func callAPI[T any](cmd *cobra.Command, r admin.Request) (answer T, err error) {
 	return answer, nil
 }
 
-// printCall prints the answer to a request.
+// printCall sends a request and prints the response in the chosen format. writeText renders the text format.
 func printCall[T any](cmd *cobra.Command, as output, r admin.Request, text func(io.Writer, T) error) error {
 	answer, err := callAPI[T](cmd, r)
 	if err != nil {
@@ -39,10 +40,10 @@ func printCall[T any](cmd *cobra.Command, as output, r admin.Request, text func(
 	return printAnswer(cmd.OutOrStdout(), as, answer, text)
 }
 
-// printList prints all pages of a list as one.
+// printList fetches all pages of a list from the daemon, and prints them as a single list.
 func printList[T any](cmd *cobra.Command, as output, path string, text func(io.Writer, []T) error) error {
 	all := api.Page[T]{Items: []T{}}
-	for more := true; more; more = all.Next > 0 {
+	for more := true; more; more = all.Next > 0 { // Next is the offset of the next page, or 0 after the last page
 		page, err := callAPI[api.Page[T]](cmd, admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)})
 		if err != nil {
 			return err

@@ -52,7 +52,8 @@ with the reason.` + certificateExitCodes,
 	return cmd
 }
 
-// certificateCommand calls the operation that has the name of the command.
+// certificateCommand completes a subcommand that acts on one certificate. For example, `revoke NAME` posts body to
+// /acme/certificates/NAME/revoke.
 func certificateCommand(body any, cmd *cobra.Command) *cobra.Command {
 	output := textOutput
 	cmd.Long += certificateExitCodes

@@ -53,7 +53,8 @@ Exit codes:
 	}, &output)
 }
 
-// importCertificate returns an error only if there is no point in sending further certificates.
+// importCertificate sends one certificate to the daemon. A problem with this certificate is reported in the returned item. An error,
+// such as an unreachable daemon, means that the remaining certificates cannot be imported either.
 func importCertificate(cmd *cobra.Command, found certfiles.Found) (text.Import, error) {
 	item := text.Import{Source: found.Source}
 	if found.Err != nil {

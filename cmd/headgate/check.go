@@ -39,7 +39,7 @@ Exit codes:
 	}, doctor.Run)
 }
 
-// checkCommand completes a command that runs checks and prints their report.
+// checkCommand adds the flags and the run function that `check` and `doctor` share. It runs the given checks and prints their report.
 func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) *cobra.Command {
 	output := textOutput
 	cmd.Args = cobra.NoArgs

@@ -47,7 +47,8 @@ Exit codes:
 	return withCallFlags(cmd, &output)
 }
 
-// clusterFaults counts the hosts that do not follow, and the problems of the clusters that matter.
+// clusterFaults counts the faults that make the command exit with 1: the problems of the clusters that isRelevant selects, and the
+// gateway hosts that do not apply the same traffic shares.
 func clusterFaults(overview clusters.Overview, matters func(clusters.Details) bool) (faults int) {
 	for _, cluster := range overview.Clusters {
 		if matters(cluster) {

@@ -47,6 +47,7 @@ Exit codes:
 			if err := printAnswer(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
 				return err
 			}
+			// Fail if some hosts have not switched yet, or if the change was not made and would lose something.
 			if len(change.Pending) > 0 || !change.Changed && len(change.Losses) > 0 {
 				return &exitError{code: exitFailed}
 			}
@@ -58,15 +59,16 @@ Exit codes:
 	return withCallFlags(cmd, &output)
 }
 
-// withHomeInForce is for commands that read the cluster themselves. It replaces the file's home with the one that the daemon uses,
-// unless --kubeconfig is given.
+// withActiveHome returns the configuration with the home cluster that the daemon really uses, because `headgate clusters home`
+// overrides the file. Commands that read the cluster themselves need this. With --kubeconfig, the configuration is returned unchanged.
 func withHomeInForce(cmd *cobra.Command, c config.Config) config.Config {
 	if len(c.Clusters) == 0 || cmd.Flags().Changed("kubeconfig") {
 		return c
 	}
+	// Read the daemon's stored choice as the owner of the state directory. If that fails, keep the home from the file.
 	_ = account.AsOwner(func() error {
 		c = home.InForce(c)
 		return nil
-	}, c.StateDir) // without access to the record, the file's home is the best guess
+	}, c.StateDir)
 	return c
 }

@@ -15,7 +15,7 @@ import (
 	"headgate/component/clusters"
 )
 
-// drainPollInterval is a little longer than the second in which nginx's workers report their requests.
+// drainPollInterval is slightly longer than one second, the interval at which nginx's workers report their requests.
 const drainPollInterval = 1200 * time.Millisecond
 
 func newClustersWaitCommand() *cobra.Command {
@@ -58,8 +58,8 @@ Exit codes:
 	return withCallFlags(cmd, &output)
 }
 
-// awaitClusterDrain returns the last response, also after the timeout. A request that has just begun may be missing from one response,
-// so the cluster must be drained in two in a row.
+// awaitClusterDrain polls the daemon until the cluster has drained or the timeout has passed, and returns the last response. The
+// cluster must appear drained in two consecutive responses, because one response can miss a request that has just begun.
 func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (clusters.Drain, error)) (clusters.Drain, error) {
 	deadline := time.Now().Add(timeout)
 	last, err := ask() // not printed, because it still counts the idle keepalive connections as busy
@@ -85,7 +85,7 @@ func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (cl
 	}
 }
 
-// leftInCluster returns a line for each host on which the cluster has not drained.
+// remainingTraffic returns one line for each host that still has traffic to the cluster.
 func leftInCluster(drain clusters.Drain) []string {
 	var lines []string
 	for _, host := range drain.Hosts {

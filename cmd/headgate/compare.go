@@ -124,6 +124,7 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	if err := printWithFaults(cmd, f.output, report, text.Comparison, report.Different); err != nil {
 		return err
 	}
+	// No responses differed. That is a success only if the run was complete and at least one pair of responses matched.
 	switch {
 	case cmd.Context().Err() != nil:
 		return &exitError{exitUnreachable, errors.New("interrupted")}
@@ -135,13 +136,14 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	return nil
 }
 
+// parseOptions validates the flags other than the addresses and clusters, and stores their values in f.options and f.plan.
 func (f *compareFlags) parse(files []string) (err error) {
 	o := &f.options
 	if o.Ignore, err = compare.ParseIgnore(f.ignore); err != nil {
 		return fmt.Errorf("--ignore: %w", err)
 	}
 	switch {
-	case !(o.Rate >= 0.01 && o.Rate <= 10000): // this form refuses NaN
+	case !(o.Rate >= 0.01 && o.Rate <= 10000): // negated, so that NaN is rejected too
 		return fmt.Errorf("--rate %v: write 0.01 to 10000", o.Rate)
 	case o.Timeout <= 0:
 		return fmt.Errorf("--timeout %s: write a time such as 10s", o.Timeout)
@@ -164,14 +166,15 @@ func (f *compareFlags) parse(files []string) (err error) {
 	for _, header := range f.headers {
 		name, value, found := strings.Cut(header, ":")
 		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) || strings.EqualFold(name, "Host") {
-			return errors.New("--header: write 'Name: value'; for Host, use --host") // the value may be a secret
+			return errors.New("--header: write 'Name: value'; for Host, use --host") // do not echo the value, which may be a secret
 		}
 		o.Header.Add(name, strings.TrimSpace(value))
 	}
 	return nil
 }
 
-// makePlan returns an error with an exit code.
+// planRequests collects the requests to send, from the access logs if there are any, and otherwise from the routes. A returned error
+// carries an exit code.
 func (f *compareFlags) makePlan(cmd *cobra.Command, c config.Config, files []string) error {
 	objects, err := f.objects(cmd, withHomeInForce(cmd, c), files)
 	if err != nil {
@@ -206,7 +209,7 @@ func (f *compareFlags) readLog(stdin io.Reader, name string) error {
 	return f.plan.FromLog(name, file)
 }
 
-// objects reads the files, or else the configured source.
+// readObjects reads the Ingresses and Gateway API objects from the files. Without files, it reads the configured cluster or folders.
 func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
 	all := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {

@@ -16,11 +16,13 @@ import (
 	"headgate/ops/compare"
 )
 
+// errNoClusterSelected means that the gateway has ignored the header by which `headgate compare --cluster` selects a backend cluster.
 var errNoClusterSelected = errors.New("nothing was compared, because no response depended on the header " + model.ClusterHeader + ": " +
 	"add this machine's IP address to clusterTestNetworks (127.0.0.1/32 for the default address) and run headgate reload; " +
 	"if the routes need a login, pass credentials with --header")
 
-// parseAddresses reads --old and --new. With --cluster, both name the same gateway, which is this host by default.
+// parseAddresses parses the gateway addresses in --old and --new. With --cluster, two clusters are compared through a single gateway,
+// so both addresses are the same, and default to this host.
 func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 	o := &f.options
 	if o.NewCluster != "" {
@@ -44,7 +46,7 @@ func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 	return nil
 }
 
-// ownAddress returns the first listeners of this host.
+// ownAddress returns the address of this host's first HTTP and HTTPS listeners. It uses 127.0.0.1 for wildcard listeners.
 func ownAddress(c config.Config) compare.Address {
 	a := compare.Address{Host: "127.0.0.1"}
 	firstPort := func(listeners []netip.AddrPort) uint16 {
@@ -61,7 +63,8 @@ func ownAddress(c config.Config) compare.Address {
 	return a
 }
 
-// selectClusters checks --cluster and --old-cluster, and makes the home the default of the latter and the source of the routes.
+// selectClusters validates --cluster and --old-cluster. --old-cluster defaults to the home cluster, the cluster that provides the
+// routes. selectClusters also points c at the home cluster's kubeconfig, so that the requests are derived from its routes.
 func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) error {
 	o := &f.options
 	if o.NewCluster == "" {
@@ -93,9 +96,10 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 	return nil
 }
 
-// currentHome asks the daemon, because `headgate clusters home` overrides the file. It returns "" if there are no clusters.
+// currentHome returns the name of the home cluster, or "" if no clusters are configured. It asks the daemon first, because `headgate
+// clusters home` overrides the configuration file.
 func currentHome(ctx context.Context, c config.Config) string {
-	status, _ := admin.Ask(ctx, c.RuntimeDir) // without a daemon, the file decides
+	status, _ := admin.Ask(ctx, c.RuntimeDir) // if the daemon is not running, use the file
 	for _, cluster := range status.Clusters {
 		if cluster.Home {
 			return cluster.Name

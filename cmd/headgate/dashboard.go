@@ -19,7 +19,7 @@ import (
 	"headgate/cmd/headgate/text"
 )
 
-// grantFlags say what a new credential allows.
+// grantFlags holds the flags --role and --valid-for of a new API token or dashboard session.
 type grantFlags struct {
 	kind     auth.Kind
 	role     api.Role
@@ -36,7 +36,7 @@ func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
 }
 
 func (g *grantFlags) grant() (auth.Grant, error) {
-	const longest = 87600 * time.Hour
+	const longest = 87600 * time.Hour // ten years
 	if !slices.Contains(g.kind.Roles(), g.role) {
 		return auth.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
@@ -65,7 +65,7 @@ with dashboard.url.` + exitCodesOfCalls,
 			if err != nil {
 				return err
 			}
-			host, _ := os.Hostname() // only for a hint
+			host, _ := os.Hostname() // used only in the advice that is printed with the link
 			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant}, func(w io.Writer, l dashboard.Link) error {
 				return errors.Join(sentence("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
 			})

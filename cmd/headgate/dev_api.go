@@ -10,6 +10,8 @@ import (
 	"headgate/daemon"
 )
 
+// newDevAPI builds `headgate dev api`, which generates the OpenAPI document and the dashboard's TypeScript types from the daemon's
+// list of API operations.
 func newDevAPI() *cobra.Command {
 	var openAPI, typeScript string
 	cmd := &cobra.Command{

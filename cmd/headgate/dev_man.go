@@ -27,11 +27,12 @@ zsh/vendor-completions and fish/vendor_completions.d. The pages carry the date o
 
 func writeMan(root *cobra.Command, out string) error {
 	pages := filepath.Join(out, "man", "man1")
-	if err := os.MkdirAll(pages, 0o755); err != nil { //nolint:gosec // documentation
+	if err := os.MkdirAll(pages, 0o755); err != nil { //nolint:gosec // the documentation is public
 		return fmt.Errorf("make the folder of the pages: %w", err)
 	}
 	root.DisableAutoGenTag = true
-	date := time.Unix(0, 0).UTC() // GenManTree heeds SOURCE_DATE_EPOCH where there is no date
+	// Use a fixed date for reproducible builds. GenManTree reads SOURCE_DATE_EPOCH only if the header has no date.
+	date := time.Unix(0, 0).UTC()
 	header := &doc.GenManHeader{Title: "HEADGATE", Section: "1", Source: "headgate", Manual: "headgate", Date: &date}
 	if os.Getenv("SOURCE_DATE_EPOCH") != "" {
 		header.Date = nil
@@ -48,7 +49,7 @@ func writeMan(root *cobra.Command, out string) error {
 		{"fish/vendor_completions.d/headgate.fish", func(f string) error { return root.GenFishCompletionFile(f, true) }},
 	} {
 		path := filepath.Join(out, shell.file)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // documentation
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // the documentation is public
 			return fmt.Errorf("make the folder of the completions: %w", err)
 		}
 		if err := shell.write(path); err != nil {

@@ -51,6 +51,7 @@ Exit codes:
 			if err := printAnswer(cmd.OutOrStdout(), output, report, text.Difference); err != nil || report.Empty() {
 				return err
 			}
+			// Like diff(1), exit with 1 if there are differences.
 			return &exitError{code: exitFailed}
 		},
 	}
