@@ -14,6 +14,10 @@ import (
 	"headgate/sync/source/rbac"
 )
 
+// `headgate bootstrap` can let the ServiceAccount read all Secrets (--secrets all), or only the Secrets of namespaces that an
+// administrator grants one by one (--secrets granted). This file detects the current mode and switches between the two. In the second
+// mode, the cluster-wide binding for Secrets points to an empty role, NoSecretsRole.
+
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
 	o := &unstructured.Unstructured{}
@@ -29,6 +33,7 @@ func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Acc
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
+	// The mode shows in a ClusterRole that exists but is not bound cluster-wide.
 	evidence := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
 		evidence = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
@@ -60,8 +65,9 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	return c.remove(ctx, marker)
 }
 
-// applyClusterBinding first removes the binding for all Secrets if the plan replaces it, because the role of a binding cannot be changed.
-// That binding is the last object of the plan, so a Secret that is granted by name stays readable all the time.
+// applyClusterBinding applies a ClusterRoleBinding. When switching to granted Secrets, it first deletes the binding for all Secrets,
+// because a binding's role cannot be changed. That binding comes last in the plan, so Secrets that are granted by name stay readable
+// throughout.
 func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
 	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
 		removed, err := c.unbind(ctx, account, account.SecretsRole())
@@ -116,7 +122,7 @@ func (c *Cluster) refuseKeptSecrets(ctx context.Context, plan Plan) error {
 		account.NamespaceRole())
 }
 
-// reportSecrets says which Secrets somebody can read who breaks into an edge host.
+// reportSecrets tells the user which Secrets an attacker could read after breaking into a headgate host.
 func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
 	account := plan.Roles.Account
 	grants, err := c.grantsOf(ctx, account)

@@ -6,11 +6,12 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// warnAboutVersions never stops the setup, because most features also work outside the supported versions.
+// warnAboutVersions prints a warning if the version of Kubernetes or Gateway API is unsupported. The setup continues anyway, because
+// most features still work.
 func (c *Cluster) warnAboutVersions(ctx context.Context) {
 	server, err := c.client.Discovery().ServerVersion()
 	if err != nil {
-		return // the next request reports a server that does not respond
+		return // If the server is down, the next request reports that.
 	}
 	warnings := []kubewatch.VersionWarning{kubewatch.KubernetesVersions().Check(server.GitVersion), kubewatch.CheckGatewayAPI(ctx, c.client)}
 	for _, warning := range warnings {

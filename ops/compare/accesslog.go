@@ -14,15 +14,17 @@ import (
 	"strings"
 )
 
-// longestLine is far above what nginx accepts as a request.
+// maxLogLine limits the length of a log line. It is far above the request size that nginx accepts.
 const longestLine = 1 << 20
 
-// FromLog adds the requests of an access log, which may be compressed with gzip. It reads the combined format, those of ingress-nginx
-// and headgate, and JSON. Of requests that differ only in the values of their query, it keeps the first. name stands in messages.
+// FromLog adds the requests in an access log to the plan, so that they can be replayed against both gateways. It reads the combined
+// format, the formats of ingress-nginx and headgate, and JSON, optionally gzipped. If requests differ only in their query values, only
+// the first is kept. name is the log's name in messages.
 func (p *Plan) FromLog(name string, log io.Reader) error {
 	buffered := bufio.NewReader(log)
 	log = buffered
-	if magic, _ := buffered.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) { // the scanner gets any error again
+	// Check for gzip's magic number. A read error will reappear in the scanner.
+	if magic, _ := buffered.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) {
 		unpacked, err := gzip.NewReader(buffered)
 		if err != nil {
 			return fmt.Errorf("read %s: %w", name, err)
@@ -47,7 +49,7 @@ func (p *Plan) FromLog(name string, log io.Reader) error {
 	return nil
 }
 
-// addLine returns why a line is left out, or "".
+// addLine adds the request in one log line. It returns the reason if the line is skipped, and otherwise "".
 func (p *Plan) addLine(line string) string {
 	e, ok := parseLine(line)
 	if !ok {
@@ -66,6 +68,7 @@ func (p *Plan) addLine(line string) string {
 	}
 	for _, host := range hosts {
 		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
+		// String hides the query values, so similar requests get the same key.
 		shape := "logged " + r.String()
 		if p.seen[shape] {
 			continue
@@ -79,8 +82,8 @@ func (p *Plan) addLine(line string) string {
 	return ""
 }
 
-// hostsFor finds the hosts of a line, which most formats do not log. It does not try every host, because a query may hold a token
-// that no other application must get.
+// hostsFor returns the hostnames to replay a logged request on. Most formats do not log the host, so it is inferred from the upstream
+// and the path. It never just tries all hosts, because the query may hold a token that other applications must not receive.
 func (p *Plan) hostsFor(e entry, path string) []string {
 	if e.host != "" {
 		if len(p.Hosts) > 0 && !slices.Contains(p.Hosts, e.host) {
@@ -116,11 +119,11 @@ func (p *Plan) hostsFor(e entry, path string) []string {
 type entry struct{ method, target, scheme, host, upstream string }
 
 var (
-	// textLine is the combined format, which may begin with the host and may go on as that of ingress-nginx. Anything may precede it,
-	// such as the prefix of kubectl logs.
+	// textLine matches the combined log format, optionally with the host in front and ingress-nginx's extra fields at the end. It
+	// captures host, method, target and upstream. The line may have any prefix, such as the one from `kubectl logs`.
 	textLine = regexp.MustCompile(`(?:^([A-Za-z][\w.-]*(?::\d+)?) )?\S+ \S+ \S+ \[[^\]]+\] "([A-Z]+) (\S+)(?: HTTP/[\d.]+)?" \d{3} ` +
 		`(?:\S+ "[^"]*" "[^"]*" \d+ [\d.]+ \[-?([^\]]*)\])?`)
-	// escaped is how nginx logs a byte that is not printable ASCII.
+	// escapedByte matches nginx's notation for a byte that is not printable ASCII.
 	escaped     = regexp.MustCompile(`\\x([0-9A-Fa-f]{2})`)
 	validTarget = regexp.MustCompile(`^/[^\x00-\x20\x7f]*$`)
 )
@@ -146,7 +149,7 @@ func parseLine(line string) (e entry, ok bool) {
 	return e, e.method != "" && validTarget.MatchString(e.target) && (e.host == "" || hostName.MatchString(e.host))
 }
 
-// parseJSON knows the keys of headgate, those of the example in ingress-nginx's manual, and the names of nginx's variables.
+// parseJSON parses a JSON log line. It accepts headgate's keys, the keys from ingress-nginx's manual, and the names of nginx's variables.
 func parseJSON(line string) entry {
 	var fields map[string]any
 	if json.Unmarshal([]byte(line), &fields) != nil {
@@ -167,7 +170,7 @@ func parseJSON(line string) entry {
 		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
 		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),
 	}
-	e.target = strings.ReplaceAll(e.target, " ", "%20") // $uri is decoded
+	e.target = strings.ReplaceAll(e.target, " ", "%20") // nginx logs $uri in decoded form.
 	if words := strings.Fields(first("request")); len(words) > 1 {
 		e.method, e.target = words[0], words[1]
 	}

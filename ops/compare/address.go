@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Address says where a gateway listens. A port of 0 leaves that scheme out.
+// Address is the host and ports of a gateway to compare. A port of 0 means that its scheme is not compared.
 type Address struct {
 	Host        string // an IP address or a name
 	HTTP, HTTPS uint16
@@ -21,7 +21,11 @@ const (
 
 var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
 
-// ParseAddress reads HOST, HOST:HTTP,HTTPS, or an address for one scheme: HOST:HTTP, http://HOST[:PORT] or https://HOST[:PORT].
+// ParseAddress parses one of these forms:
+//   - HOST, for the ports 80 and 443.
+//   - HOST:PORT,PORT, for an HTTP and an HTTPS port.
+//   - HOST:PORT, for HTTP only, or for HTTPS only if the port is 443.
+//   - http://HOST[:PORT] or https://HOST[:PORT], for that scheme only.
 func ParseAddress(text string) (Address, error) {
 	invalid := errors.New("write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
 	scheme, rest, hasScheme := strings.Cut(strings.ToLower(text), "://")
@@ -45,16 +49,16 @@ func ParseAddress(text string) (Address, error) {
 		return Address{host, 80, 443}, nil
 	case !hasScheme && n == 2:
 		return Address{host, ports[0], ports[1]}, nil
-	case n > 1:
+	case n > 1: // any other list of ports is invalid
 	case scheme == secure || !hasScheme && ports[0] == 443:
-		return Address{Host: host, HTTPS: append(ports, 443)[0]}, nil
+		return Address{Host: host, HTTPS: append(ports, 443)[0]}, nil // the given port, or else 443
 	case scheme == plain || !hasScheme:
 		return Address{Host: host, HTTP: append(ports, 80)[0]}, nil
 	}
 	return Address{}, invalid
 }
 
-// splitPorts takes the list of ports, and the brackets of IPv6, off a host.
+// splitPorts splits a host from its comma-separated ports, and removes the brackets around an IPv6 address.
 func splitPorts(text string) (host string, ports []string) {
 	host = text
 	if _, err := netip.ParseAddr(text); err != nil {
@@ -73,5 +77,5 @@ func (a Address) port(scheme string) uint16 {
 	return a.HTTP
 }
 
-// IsHostName reports whether a text in lower case can be the host of a request.
+// IsHostName reports whether a lowercase string is a valid hostname for a request.
 func IsHostName(text string) bool { return hostName.MatchString(text) }

@@ -16,34 +16,35 @@ import (
 	"time"
 )
 
-// answer is what is compared of a response.
+// responseSummary is a gateway's response, normalized so that it can be compared with the response of another gateway product.
 type answer struct {
-	failure     string // why there is no response
+	failure     string // why no response arrived, or ""
 	status      int
 	certificate fact
 	facts       map[aspect]fact
 }
 
-// aspect is one thing in which answers can differ, such as one header.
+// aspect is one part of a response that is compared separately, such as the body or the header X-Frame-Options.
 type aspect struct {
 	cause   Cause
 	subject string
 }
 
-// fact is what an answer has for an aspect. value is compared and may hold secrets; shown is printed. The zero value means none.
+// fact is a response's value for one aspect; the zero value means that it is absent. value is used for comparing, and may hold
+// secrets. shown is the redacted text for the report.
 type fact struct{ value, shown string }
 
 const (
-	// longestBody is how much of a body is compared.
+	// maxBodyBytes is how much of a body is compared.
 	longestBody = 1 << 20
 	// longestShown is how many characters of a header are printed.
 	longestShown = 200
-	// builtIn stands for the body of a redirect, and for an error page of the gateway.
+	// builtIn replaces the body of a redirect or of a gateway's own error page, which differs between products.
 	builtIn = "a built-in page"
 )
 
 var (
-	// ownHeaders describe a connection, a moment or the product, or are compared in another way.
+	// ignoredHeaders matches headers that depend on the connection, the time or the gateway product, or that are compared separately.
 	ownHeaders = regexp.MustCompile(`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
 		`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
 	// secretHeaders are compared, but their values are not shown.
@@ -59,6 +60,7 @@ type reading struct {
 	secrets secrets
 }
 
+// summarizeResponse extracts the facts of a response. sent holds the request's secrets, which are redacted if the response echoes them.
 func read(r request, sent secrets, response *http.Response, from Address) answer {
 	in := reading{facts: map[aspect]fact{}, secrets: sent}
 	in.cookies(response.Header.Values("Set-Cookie"))
@@ -82,15 +84,16 @@ func (in *reading) set(cause Cause, subject, value, shown string) {
 	if letters := []rune(shown); len(letters) > longestShown {
 		shown = string(letters[:longestShown]) + hidden
 	}
-	in.facts[aspect{cause, subject}] = fact{"=" + value, shown} // an empty value is not the same as none
+	in.facts[aspect{cause, subject}] = fact{"=" + value, shown} // The "=" distinguishes an empty value from an absent one.
 }
 
-// cookies compares names and attributes. Values and the time of Expires differ by nature.
+// addCookies records the name and attributes of each cookie. It leaves out the value and the time in Expires, which always differ.
 func (in *reading) cookies(lines []string) {
 	byName := map[string][]string{}
 	for _, line := range lines {
 		pair, rest, _ := strings.Cut(line, ";")
 		name, content, _ := strings.Cut(pair, "=")
+		// A cookie without a name, possibly with base64 padding, consists only of its secret value.
 		if strings.Trim(content, "=") == "" && content != "" || !strings.Contains(pair, "=") {
 			name = hidden
 			content = pair
@@ -119,7 +122,8 @@ func (in *reading) cookies(lines []string) {
 	}
 }
 
-// absolute resolves a Location as a client would. It drops the port at which the gateway is asked, which may differ between the two.
+// normalizeLocation resolves a Location header as a client would. It drops the default port and the gateway's own port, which may
+// differ between the two gateways.
 func absolute(location string, r request, from Address) string {
 	base := &url.URL{Scheme: r.scheme, Host: r.host}
 	base.Path, _, _ = strings.Cut(r.target, "?")
@@ -135,7 +139,8 @@ func absolute(location string, r request, from Address) string {
 	return u.String()
 }
 
-// redirect makes a fact of each parameter, so that a random state does not hide a wrong redirect_uri.
+// addRedirect records the target and each query parameter as separate facts, so that a random "state" parameter cannot mask a wrong
+// "redirect_uri".
 func (in *reading) redirect(location string) {
 	rest, fragment, _ := strings.Cut(location, "#")
 	page, query, _ := strings.Cut(rest, "?")
@@ -156,10 +161,10 @@ func (in *reading) redirect(location string) {
 	}
 }
 
-// body takes all pages that gateways make themselves as equal.
+// addBody records a hash of the body. All pages that gateways generate themselves count as equal.
 func (in *reading) body(response *http.Response) {
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") || response.StatusCode == http.StatusSwitchingProtocols {
-		return // it has no end
+		return // The body never ends.
 	}
 	content, err := io.ReadAll(io.LimitReader(response.Body, longestBody))
 	text := fmt.Sprintf("%d bytes", len(content))
@@ -177,6 +182,7 @@ func (in *reading) body(response *http.Response) {
 	in.facts[aspect{Body, ""}] = fact{digest, text}
 }
 
+// addHeaders records each header. For headers that are lists, order and case are ignored.
 func (in *reading) headers(header http.Header) {
 	for name, values := range header {
 		lower := strings.ToLower(name)
@@ -187,7 +193,7 @@ func (in *reading) headers(header http.Header) {
 		compared := text
 		switch lower {
 		case "expires":
-			compared = "" // it moves with the clock
+			compared = "" // Only its presence is compared, because the value depends on the time.
 		case "vary", "allow", "cache-control", "strict-transport-security", "access-control-allow-headers", "access-control-allow-methods", "access-control-expose-headers":
 			words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return strings.ContainsRune(",; ", r) })
 			slices.Sort(words)
@@ -200,9 +206,10 @@ func (in *reading) headers(header http.Header) {
 	}
 }
 
-// certificate takes all placeholders as equal: each gateway makes its own for the hosts that have no certificate.
+// certificateFact describes the server's certificate. Self-signed certificates for other names all count as equal, because each
+// gateway generates its own placeholder for hosts without a certificate.
 func certificate(chain []*x509.Certificate, host string) fact {
-	leaf := chain[0] // crypto/tls refuses a server without one
+	leaf := chain[0] // crypto/tls guarantees at least one certificate.
 	covers := leaf.VerifyHostname(host) == nil
 	if !covers && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {
 		return fact{"placeholder", "self-signed, and not for this host"}

@@ -7,12 +7,15 @@ import (
 	"slices"
 )
 
-// noSuchCluster cannot be the name of a cluster, because of its underscores.
+// `headgate compare` can also compare two clusters behind one headgate, by selecting the cluster with a request header. Equal responses
+// prove nothing if that header had no effect, and this file detects that case.
+
+// noSuchCluster can never be the name of a real cluster, because of its underscores.
 const noSuchCluster = "no_such_cluster"
 
-// selectsCluster reports whether the header decides which cluster answers a request that both sides have answered with status. It repeats
-// the request for a cluster that does not exist, which a gateway that follows the header cannot serve. The response stays the same if the
-// client may not use the header, or if it comes from the gateway itself, from its cache, or from a Service that stays in the home.
+// selectsCluster reports whether the cluster header affects a request that got the given status. It repeats the request for a
+// nonexistent cluster, which must cause a server error. The response stays the same if this client may not use the header, or if it
+// comes from the gateway itself, from its cache, or from a Service that runs only in the main cluster.
 func (r *run) selectsCluster(ctx context.Context, q request, status int) bool {
 	nowhere := *r.after
 	nowhere.cluster = noSuchCluster
@@ -20,7 +23,7 @@ func (r *run) selectsCluster(ctx context.Context, q request, status int) bool {
 	return control.status >= http.StatusInternalServerError && control.status != status
 }
 
-// untestedObjects lists the objects of which no request has reached the two clusters.
+// untestedObjects lists the Ingresses and routes for which no request has really compared the two clusters.
 func untestedObjects(requests []request, verdicts []*verdict) []string {
 	tested := map[string]bool{}
 	for i, v := range verdicts {

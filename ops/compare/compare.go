@@ -1,6 +1,6 @@
-// Package compare sends the same requests to two gateways of any make, and reports how their answers differ. The requests come from
-// Ingresses and routes, or from an access log. It connects only to the two addresses, follows no redirect, and keeps the values of
-// queries and cookies out of its report. `headgate compare` runs it.
+// Package compare sends the same requests to two gateways of any product, and reports how their responses differ. The requests are
+// derived from Ingresses and routes, or from an access log. It connects only to the two given addresses, follows no redirects, and
+// keeps query and cookie values out of its report. It implements `headgate compare`.
 package compare
 
 import (
@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// Options say whom to ask, and how. All but the clusters, Header, Ignore and Progress are required.
+// Options configures a comparison. Old, New, Rate and Timeout are required.
 type Options struct {
 	Old, New Address
 	// OldCluster and NewCluster select two clusters behind one headgate. Set both or neither.
 	OldCluster, NewCluster string
-	// Rate is the most requests per second, to both gateways together.
+	// Rate is the maximum number of requests per second, for both gateways together.
 	Rate float64
-	// Timeout bounds one request with its body.
+	// Timeout limits each request, including reading the body.
 	Timeout time.Duration
 	// Header is added to each request.
 	Header http.Header
@@ -33,14 +33,14 @@ type Options struct {
 var ErrNoCommonScheme = errors.New("the two addresses and the requests have no scheme in common; give both ports, as in 192.0.2.10:30080,30443")
 
 const (
-	// workers is how many requests may be under way.
+	// workers is the maximum number of concurrent requests.
 	workers = 8
-	// rechecks is how often both gateways are asked again when a difference may be chance.
+	// maxRechecks is how often a request is repeated if a difference may be random.
 	rechecks = 3
 )
 
-// Run compares the gateways. If ctx ends, it reports what it has compared so far. Any error but ErrNoCommonScheme means that a
-// gateway accepts no connection.
+// Run compares the gateways. If ctx ends early, the report covers the requests so far. Any error other than ErrNoCommonScheme means
+// that a gateway accepts no connections.
 func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	schemes := p.commonSchemes(o.Old, o.New)
 	if len(schemes) == 0 {
@@ -93,10 +93,10 @@ func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 type run struct {
 	Options
 	before, after *gateway
-	turns         <-chan time.Time // each request waits for one
+	turns         <-chan time.Time // each request waits for a tick, which enforces the rate
 }
 
-// all returns a verdict for each request, or nil for those that the end of ctx has cut off.
+// compareAll returns a verdict for each request. The verdict is nil if ctx ended before the request was done.
 func (r *run) all(ctx context.Context, requests []request) []*verdict {
 	ticker := time.NewTicker(time.Duration(float64(time.Second) / r.Rate))
 	defer ticker.Stop()
@@ -133,7 +133,8 @@ func (r *run) all(ctx context.Context, requests []request) []*verdict {
 	return verdicts
 }
 
-// one asks the old gateway before and after the new one, so that what changes with time shows as noise.
+// compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's
+// own responses, such as a timestamp, counts as noise.
 func (r *run) one(ctx context.Context, q request) verdict {
 	olds := []answer{r.ask(ctx, r.before, q)}
 	var news []answer
@@ -141,7 +142,7 @@ func (r *run) one(ctx context.Context, q request) verdict {
 		news = append(news, r.ask(ctx, r.after, q))
 		olds = append(olds, r.ask(ctx, r.before, q))
 		v := judge(olds, news)
-		// A request that may change something is not repeated.
+		// Recheck only an uncertain difference that is not ignored, and only for methods without side effects.
 		if !v.doubtful || round == rechecks || q.method != http.MethodGet && q.method != http.MethodHead ||
 			!slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) }) {
 			return v
@@ -151,7 +152,7 @@ func (r *run) one(ctx context.Context, q request) verdict {
 
 func (r *run) ask(ctx context.Context, g *gateway, q request) answer {
 	if err := g.closed[q.scheme]; err != nil {
-		return answer{failure: failure(err)} // behind a firewall, each try would wait for the time-out
+		return answer{failure: failure(err)} // Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
 	}
 	select {
 	case <-r.turns:

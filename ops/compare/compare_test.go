@@ -44,10 +44,12 @@ func selfSigned(t *testing.T, name string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// serve starts a gateway. It chooses among the certificates by SNI; the first is its default.
+// startGateway starts a fake gateway with an HTTP and an HTTPS port. It has a certificate for each name, chosen by SNI; the first is
+// the default.
 func serve(t *testing.T, handler http.HandlerFunc, names ...string) Address {
 	open, secured := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
-	secured.TLS, secured.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // the probe of a port ends before a handshake
+	// Discard the handshake errors that the port probe causes.
+	secured.TLS, secured.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	for _, name := range names {
 		secured.TLS.Certificates = append(secured.TLS.Certificates, selfSigned(t, name))
 	}
@@ -58,7 +60,7 @@ func serve(t *testing.T, handler http.HandlerFunc, names ...string) Address {
 	return Address{"127.0.0.1", port(open), port(secured)}
 }
 
-// reply answers with headers in the form "Name: value".
+// reply returns a handler with a fixed response. Headers have the form "Name: value". The word RANDOM becomes new random text each time.
 func reply(status int, body string, headers ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
@@ -71,7 +73,7 @@ func reply(status int, body string, headers ...string) http.HandlerFunc {
 	}
 }
 
-// inTurn plays pods that answer differently.
+// roundRobin uses the handlers in turn, like pods that respond differently.
 func inTurn(handlers ...http.HandlerFunc) http.HandlerFunc {
 	var turn atomic.Int64
 	return func(w http.ResponseWriter, r *http.Request) { handlers[int(turn.Add(1)-1)%len(handlers)](w, r) }
@@ -104,10 +106,12 @@ func titles(r Report) string {
 	return strings.Join(list, "; ")
 }
 
+// get returns a GET request for shop.test. The scheme "" means both HTTP and HTTPS.
 func get(scheme, target string) request {
 	return request{method: "GET", scheme: scheme, host: "shop.test", target: target}
 }
 
+// Each case has the old gateway's handler, the new gateway's handler, and the expected differences, or "" for none.
 func TestWhatDiffers(t *testing.T) {
 	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
 	const nosniff = "X-Content-Type-Options: nosniff"
@@ -155,6 +159,7 @@ func TestWhatDiffers(t *testing.T) {
 	}
 }
 
+// The cases list each gateway's certificates. Different placeholder certificates are no difference, but losing the one for shop.test is.
 func TestCertificatesAreChosenByName(t *testing.T) {
 	ok := reply(200, "ok")
 	for _, c := range []struct{ before, after, want string }{
@@ -178,6 +183,8 @@ func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
 	}
 }
 
+// Neither a redirect, HTTP_PROXY nor a path that looks like a host may reach a third server. Targets must arrive unchanged and without
+// stored cookies: twice at the old gateway, and once at the new one.
 func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	third := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
 	elsewhere := fmt.Sprintf("127.0.0.1:%d", third.HTTP)
@@ -207,6 +214,7 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	}
 }
 
+// Every secret value contains the word SECRET, and the gateways echo them in many places. The word must not appear in the report.
 func TestNoSecretIsReported(t *testing.T) {
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
@@ -281,7 +289,7 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-// refusing answers without a network, so that the clock of synctest can run.
+// failingTransport counts requests and fails them without using the network, so that synctest's fake clock can advance.
 type refusing struct{ requests atomic.Int64 }
 
 func (r *refusing) RoundTrip(*http.Request) (*http.Response, error) {

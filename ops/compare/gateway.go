@@ -18,16 +18,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// gateway sends requests to one address, whatever their host.
+// gateway is an HTTP client for one of the compared gateways. It sends every request to that gateway's address, whatever its hostname.
 type gateway struct {
 	Address
 	cluster    string // sent in model.ClusterHeader, unless it is ""
 	timeout    time.Duration
 	transports map[string]*http.Transport // by scheme, for the ports that are open
-	closed     map[string]error           // by scheme, for the others
+	closed     map[string]error           // by scheme, for the ports that are not
 }
 
-// connect tries the ports of the schemes. A name is resolved only here, because DNS may change during a move.
+// connect probes the port of each scheme, and creates a transport for each open port. A hostname is resolved only here, because DNS
+// may change during a migration.
 func connect(ctx context.Context, a Address, schemes []string, timeout time.Duration) *gateway {
 	g := &gateway{Address: a, timeout: timeout, transports: map[string]*http.Transport{}, closed: map[string]error{}}
 	dialer := net.Dialer{Timeout: timeout}
@@ -60,7 +61,7 @@ func (g *gateway) close() {
 	}
 }
 
-// ask sends a request with further headers. A failure is an answer, too.
+// send sends a request with extra headers, and summarizes the response. A network error is part of the summary, so it is compared too.
 func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
 	ctx, cancel := context.WithTimeout(ctx, g.timeout)
 	defer cancel()
@@ -79,11 +80,11 @@ func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
 	return read(r, sent, response, g.Address)
 }
 
-// url keeps the target as it is written.
+// url returns the request's URL in a form that net/http sends without normalizing or re-encoding the path.
 func (r request) url() *url.URL {
 	path, query, hasQuery := strings.Cut(r.target, "?")
 	u := &url.URL{Scheme: r.scheme, Host: r.host, Opaque: path, RawQuery: query, ForceQuery: hasQuery}
-	if strings.HasPrefix(path, "//") { // as Opaque, it would be sent as the name of a host
+	if strings.HasPrefix(path, "//") { // net/http would treat an Opaque that starts with "//" as a host.
 		u.Opaque = ""
 		u.Path = path
 		u.RawPath = path
@@ -94,7 +95,7 @@ func (r request) url() *url.URL {
 	return u
 }
 
-// failure names an error in fixed words, because the text of an error may quote the request or the answer.
+// describeFailure maps an error to a fixed phrase, because the error's own text may quote the request or the response.
 func failure(err error) string {
 	var (
 		network net.Error

@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// hidden stands for a value that is not shown.
+// hidden replaces query values, cookies and credentials in the comparison report, because replayed requests may contain real tokens.
 const hidden = "…"
 
 var (
 	userInfo      = regexp.MustCompile(`//[^/?#\s]*@`)
 	pathParameter = regexp.MustCompile(`(;[\w.-]+=)[^;/?#\s]+`)
-	// encodedQuery is the query of a URL that is itself a part of a path.
+	// encodedQuery matches the percent-encoded query of a URL that is embedded in a path.
 	encodedQuery = regexp.MustCompile(`(?i)(%(?:25)*3F)[^?]*`)
 	// queryInText finds the queries of the URLs in a header, such as Link or Refresh.
 	queryInText   = regexp.MustCompile(`\?[^\s>"]+`)
 	parameterName = regexp.MustCompile(`^[\w.\[\]%-]{1,40}$`)
 )
 
-// parameter is one part of a query. A part that does not look like name=value may be a token: it has no name, and is all value.
+// parameter is one part of a query. A part that does not look like name=value may be a bare token, so all of it counts as the value.
 type parameter struct{ name, value string }
 
 func parameters(query string) (list []parameter) {
@@ -59,14 +59,15 @@ func hideQuery(link string) string {
 	return link
 }
 
-// secrets are the values of queries, cookies and credentials. An answer may repeat them anywhere.
+// secrets holds the values of queries, cookies and credentials. They are searched for everywhere, because a response may echo them.
 type secrets []string
 
-// secretsOf returns those of a request.
+// secretsOf collects the secrets in a request's query and sensitive headers.
 func secretsOf(target string, header http.Header) (s secrets) {
 	_, query, _ := strings.Cut(target, "?")
 	for name, values := range header {
 		if secretHeaders.MatchString(strings.ToLower(name)) {
+			// Split the header into words by treating it as part of the query.
 			query += "&" + strings.NewReplacer(";", "&", " ", "&").Replace(strings.Join(values, "&"))
 		}
 	}
@@ -76,9 +77,9 @@ func secretsOf(target string, header http.Header) (s secrets) {
 	return s
 }
 
-// add keeps a value as it is, decoded and encoded.
+// add records a value, along with its URL-decoded and URL-encoded forms.
 func (s *secrets) add(value string) {
-	decoded, _ := url.QueryUnescape(value) // "" is dropped below
+	decoded, _ := url.QueryUnescape(value) // An error gives "", which is skipped below.
 	for _, form := range []string{value, decoded, url.QueryEscape(value), url.QueryEscape(decoded), url.PathEscape(decoded)} {
 		if form != "" && !slices.Contains(*s, form) {
 			*s = append(*s, form)
@@ -88,8 +89,8 @@ func (s *secrets) add(value string) {
 	slices.SortFunc(*s, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 }
 
-// hide replaces each secret, in upper or lower case, and the values of each query. A short secret counts only as a whole word, or 1
-// would spoil every number.
+// hide redacts each secret, ignoring case, and the values of any query in the text. A short secret is redacted only as a whole word;
+// otherwise "page=1" would garble every number.
 func (s secrets) hide(text string) string {
 	const short = 4
 	for _, secret := range s {
@@ -102,7 +103,7 @@ func (s secrets) hide(text string) string {
 		}
 		if found, err := regexp.Compile("(?i)" + pattern); err == nil {
 			text = found.ReplaceAllLiteralString(text, hidden)
-		} else { // it is not UTF-8
+		} else { // The secret is not valid UTF-8.
 			text = strings.ReplaceAll(text, secret, hidden)
 		}
 	}

@@ -7,15 +7,16 @@ import (
 	"strconv"
 )
 
-// verdict is the result of one request.
+// verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the
+// status, the certificate, the body, each header, and so on.
 type verdict struct {
 	// unselected is true if clusters are compared, and the response did not depend on the cluster.
 	unselected bool
 
-	status   int // of the new gateway; 0 if it did not answer
-	findings []finding
-	noise    []aspect
-	// doubtful is set if a finding may be chance, as when the pods of a Service answer differently.
+	status   int       // the new gateway's status code, or 0 if it did not respond
+	findings []finding // the aspects that differ
+	noise    []aspect  // the aspects that were skipped because they vary on the old gateway itself
+	// needsRecheck is true if a finding may be random, for example because the pods of a Service respond differently.
 	doubtful bool
 }
 
@@ -24,7 +25,8 @@ type finding struct {
 	before, after string
 }
 
-// judge compares the answers to one request. What varies among those of the old gateway is noise.
+// compareResponses compares repeated responses of both gateways to the same request. If the status differs, it compares nothing else
+// except the certificate.
 func judge(olds, news []answer) verdict {
 	v := verdict{status: news[0].status}
 	answered := func(a answer) bool { return a.failure == "" }
@@ -45,13 +47,15 @@ func judge(olds, news []answer) verdict {
 		}
 		v.add(aspect{cause, olds[0].outcome() + " -> " + news[0].outcome()}, olds[0].summary(), news[0].summary())
 	case len(like) == 1:
-		v.noise = append(v.noise, aspect{Status, ""}) // one answer does not tell what else is noise
+		// The old status varies, and a single matching response cannot show which other aspects are noise.
+		v.noise = append(v.noise, aspect{Status, ""})
 	default:
 		v.compareFacts(like, sameStatus(news))
 	}
 	return v
 }
 
+// compareFacts compares all aspects of responses that have the same status.
 func (v *verdict) compareFacts(olds, news []answer) {
 	all := map[aspect]fact{}
 	for _, a := range slices.Concat(olds, news) {
@@ -63,16 +67,16 @@ func (v *verdict) compareFacts(olds, news []answer) {
 		same := func(a answer) bool { return a.facts[at].value == before.value }
 		other := func(a answer) bool { return !same(a) }
 		lacks := func(a answer) bool { return a.facts[at].value == "" }
-		// The value of a header may be noise; its absence is not.
+		// A header whose value varies is noise, unless the new gateway does not send it at all.
 		lost := after.value == "" && !slices.ContainsFunc(olds, lacks)
 		switch {
 		case at == aspect{Header, "Content-Type"} && (olds[0].hasBuiltInPage() || news[0].hasBuiltInPage()):
 		case at == aspect{Header, "X-Content-Type-Options"} && olds[0].hasBuiltInPage() && news[0].hasBuiltInPage():
-			// It belongs to the page, which is not compared. Traefik sends it with its 404.
+			// These two headers belong to a gateway's built-in error page, which is not compared. Traefik sends the second with its 404.
 		case slices.ContainsFunc(olds, other) && !lost:
 			v.noise = append(v.noise, at)
 		case at.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
-			// The parameters of a redirect to another page add nothing.
+			// The redirect's target already differs, so its parameters add nothing.
 		case !slices.ContainsFunc(news, same):
 			v.add(at, before.shown, after.shown)
 			v.doubtful = v.doubtful || before.value != "" && after.value != ""
@@ -81,6 +85,7 @@ func (v *verdict) compareFacts(olds, news []answer) {
 }
 
 func (v *verdict) add(at aspect, before, after string) {
+	// Different values can look the same after redaction.
 	if after == before {
 		after += " (another value)"
 	}

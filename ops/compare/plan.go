@@ -10,15 +10,16 @@ import (
 	"strings"
 )
 
-// Plan collects the requests to send. Set its fields, add the objects, and then call FromObjects or FromLog.
+// Plan collects the requests to send to both gateways. Set its fields, call AddObjects with the Ingresses and routes, and then call
+// FromObjects or FromLog.
 type Plan struct {
-	// Methods are the only ones that are sent.
+	// Methods lists the HTTP methods that may be sent.
 	Methods []string
 	// Hosts limits the requests to these names; nil means all.
 	Hosts []string
 	// Classes limits the objects to these IngressClasses and GatewayClasses, where "-" stands for none; nil means all.
 	Classes []string
-	// AnnotationPrefix is that of ingress-nginx's annotations, without the slash.
+	// AnnotationPrefix is the prefix of ingress-nginx's annotations, without the slash.
 	AnnotationPrefix string
 	// MaxFromLog limits the requests that FromLog adds; 0 means no limit.
 	MaxFromLog int
@@ -35,10 +36,10 @@ type request struct {
 	method, scheme, host string
 	target               string // path and query, as they go on the wire
 	header               http.Header
-	object               string // "" if no object has a rule for it
+	object               string // the Ingress or route that probably serves it, or ""
 }
 
-// String hides the values of the query and of the headers.
+// String describes the request for the report, without the values of its query and headers.
 func (r request) String() string {
 	text := r.method + " " + r.scheme + "://" + r.host + hideQuery(r.target)
 	if len(r.header) > 0 {
@@ -47,13 +48,14 @@ func (r request) String() string {
 	return text
 }
 
-// madeUp is the label for a wildcard, and the path element below a prefix. It tells who reads a log where the request came from.
+// probeLabel fills in for a wildcard label in a hostname, and for a path element below a prefix. It also shows readers of an access
+// log where the request came from.
 const madeUp = "headgate-compare"
 
 // Len is the number of requests.
 func (p *Plan) Len() int { return len(p.requests) }
 
-// Notes say what is left out.
+// Notes returns the messages about anything that is not compared.
 func (p *Plan) Notes() []string { return p.notes }
 
 // Note adds a sentence to the report, once.
@@ -92,7 +94,7 @@ func (p *Plan) FromObjects() {
 	}
 }
 
-// namesFor returns the names under which a host of a rule is asked.
+// namesFor returns the concrete hostnames to request for a rule's host, which may be a wildcard or "" for any host.
 func (p *Plan) namesFor(host string) []string {
 	if len(p.Hosts) > 0 {
 		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.servedAs(name) != host })
@@ -105,7 +107,7 @@ func (p *Plan) namesFor(host string) []string {
 	return []string{name}
 }
 
-// servedAs returns the host of the rules that apply to a name: the name itself, the longest wildcard, or "".
+// matchingRuleHost returns the host whose rules apply to a hostname: the name itself, the longest matching wildcard, or "".
 func (p *Plan) servedAs(name string) string {
 	for host := name; ; {
 		if len(p.byHost[host]) > 0 {
@@ -122,7 +124,7 @@ func (p *Plan) servedAs(name string) string {
 func (p *Plan) methodsFor(r *rule) []string {
 	switch {
 	case r.method == "":
-		// Beside GET, HEAD would double the time and show little more.
+		// Skip HEAD if GET is sent anyway, because it would double the time and show little more.
 		return slices.DeleteFunc(slices.Clone(p.Methods), func(m string) bool { return m == http.MethodHead && slices.Contains(p.Methods, http.MethodGet) })
 	case slices.Contains(p.Methods, r.method):
 		return []string{r.method}
@@ -131,6 +133,7 @@ func (p *Plan) methodsFor(r *rule) []string {
 	return nil
 }
 
+// targets returns sample request targets (path and query) that match the rule.
 func (r *rule) targets() []string {
 	paths := []string{r.path}
 	if r.isRegex {
@@ -140,7 +143,7 @@ func (r *rule) targets() []string {
 	}
 	var targets []string
 	for _, path := range paths {
-		// With RawPath, what the author has encoded is not encoded again.
+		// Setting RawPath prevents double encoding of a path that already has percent escapes.
 		u := url.URL{Path: cmp.Or(path, "/"), RawPath: path, RawQuery: r.query.Encode()}
 		if decoded, err := url.PathUnescape(u.Path); err == nil {
 			u.Path = decoded
@@ -163,7 +166,7 @@ func (p *Plan) objectFor(host, path string) string {
 	return best.object
 }
 
-// add adds a request once. One without a scheme is added for both.
+// add adds a request unless it is a duplicate. A request without a scheme is added for both HTTP and HTTPS.
 func (p *Plan) add(r request) {
 	if r.scheme == "" {
 		for _, r.scheme = range []string{plain, secure} {

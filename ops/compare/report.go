@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Report is the result of a comparison. It holds no value of a query or a cookie, and no body.
+// Report is the result of sending the same requests to an old and a new gateway. It contains no query values, cookie values or bodies.
 type Report struct {
 	// Requests is the sum of Alike, Different, Unanswered and Unselected.
 	Requests  int `json:"requests"`
@@ -20,22 +20,22 @@ type Report struct {
 	Unselected int `json:"unselected,omitempty"`
 	// Untested lists the objects that have only such requests.
 	Untested []string `json:"untested,omitempty"`
-	// Statuses counts the requests that were answered alike, by status. Nothing but 404 proves little.
+	// Statuses counts the requests with equal responses, by status code. If all are 404, the comparison proves little.
 	Statuses map[int]int `json:"statuses"`
-	// Differences has the gravest cause first.
+	// Differences is sorted with the most severe cause first.
 	Differences []Difference `json:"differences"`
-	// Noise counts the requests for which something, such as "body", varied among the answers of the old gateway, and was not compared.
+	// Noise counts, for each part of a response such as "body", how often it was skipped because it varied on the old gateway itself.
 	Noise map[string]int `json:"noise"`
 	// Ignored counts the requests with a difference that Options.Ignore names.
 	Ignored map[string]int `json:"ignored"`
-	// Notes say what was left out.
+	// Notes describes anything that was not compared.
 	Notes []string `json:"notes"`
 }
 
 // Difference is one cause with all objects that it affects.
 type Difference struct {
 	Cause Cause `json:"cause"`
-	// Subject is the name of a header or cookie, a part of a redirect, or both statuses.
+	// Subject is the name of a header or cookie, a part of a redirect, or the two statuses, as in "200 -> 404".
 	Subject  string   `json:"subject,omitempty"`
 	Requests int      `json:"requests"`
 	Objects  []Object `json:"objects"`
@@ -51,14 +51,14 @@ type Object struct {
 	Examples []Example `json:"examples"`
 }
 
-// Example is one request with what each gateway answered.
+// Example is one request, with the differing value from each gateway.
 type Example struct {
 	Request string `json:"request"`
 	Old     string `json:"old"`
 	New     string `json:"new"`
 }
 
-// examples is how many an Object keeps.
+// maxExamples is how many examples an Object keeps.
 const examples = 3
 
 // Cause is a kind of difference.
@@ -75,7 +75,7 @@ const (
 	Header      Cause = "header"
 )
 
-// Causes lists them, the gravest first.
+// Causes returns all causes, the most severe first.
 func Causes() []Cause { return []Cause{NoAnswer, Status, Certificate, Redirect, Body, Cookie, Header} }
 
 func (a aspect) String() string { return strings.TrimSpace(string(a.cause) + " " + a.subject) }
@@ -83,7 +83,7 @@ func (a aspect) String() string { return strings.TrimSpace(string(a.cause) + " "
 // Ignore names differences that are accepted.
 type Ignore []aspect
 
-// ParseIgnore reads causes, header:NAME and cookie:NAME.
+// ParseIgnore parses the differences to accept. Each word is a cause, such as "body", or header:NAME or cookie:NAME.
 func ParseIgnore(words []string) (Ignore, error) {
 	var list Ignore
 	for _, word := range words {
@@ -102,7 +102,7 @@ func (list Ignore) has(a aspect) bool {
 	})
 }
 
-// summarize groups the verdicts, of which those that are nil were not reached.
+// summarize builds the report from the verdict of each request. A nil verdict means that the run was interrupted before that request.
 func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 	r := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
 	groups := map[aspect]map[string]Object{}
@@ -119,12 +119,14 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 				r.Ignored[f.String()]++
 				continue
 			}
-			if differs = true; groups[f.aspect] == nil {
+			differs = true
+			if groups[f.aspect] == nil {
 				groups[f.aspect] = map[string]Object{}
 			}
 			addExample(groups[f.aspect], requests[i], f)
 		}
-		switch r.Requests++; {
+		r.Requests++
+		switch {
 		case differs:
 			r.Different++
 		case v.status == 0:
@@ -150,7 +152,9 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 func addExample(objects map[string]Object, r request, f finding) {
 	name := cmp.Or(r.object, "host "+r.host)
 	o := objects[name]
-	if o.Name, o.Requests = name, o.Requests+1; len(o.Examples) < examples {
+	o.Name = name
+	o.Requests++
+	if len(o.Examples) < examples {
 		o.Examples = append(o.Examples, Example{r.String(), f.before, f.after})
 	}
 	objects[name] = o

@@ -17,18 +17,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// rule is one path of one host name, whatever the kind of its object.
+// rule is one hostname and path of an Ingress or a Gateway API route. Rules are used to generate the requests for a comparison, and to
+// attribute logged requests to their objects.
 type rule struct {
 	object  string // "Ingress shop/web"
 	host    string // may be a wildcard; "" stands for every host
 	path    string
 	exact   bool
 	isRegex bool
-	matcher *regexp.Regexp // nil for a regular expression that only PCRE knows
+	matcher *regexp.Regexp // nil if the regular expression needs PCRE features that Go lacks
 	// upstreams are its backends as "namespace/service/port".
 	upstreams []string
 
-	// A request matches only with these.
+	// Further conditions that a request must meet.
 	method string
 	header http.Header
 	query  url.Values
@@ -61,7 +62,7 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 			others[class]++
 		}
 	}
-	// A controller may also serve Ingresses without a class, or of a second one.
+	// Mention the skipped classes, because the old controller may serve those Ingresses too.
 	for _, class := range slices.Sorted(maps.Keys(others)) {
 		p.Note("Ingresses that are not asked without --class=%s: %d", class, others[class])
 	}
@@ -95,7 +96,8 @@ func (p *Plan) addRule(r rule) {
 	}
 }
 
-// withoutPort shortens headgate's name of an upstream, which has the number of a port also where an Ingress has its name.
+// withoutPort cuts the port off "namespace/service/port". headgate logs the port's number even if the Ingress uses its name, so the
+// port cannot be compared.
 func withoutPort(upstream string) string {
 	if slash := strings.LastIndexByte(upstream, '/'); slash >= 0 {
 		return upstream[:slash]
@@ -117,6 +119,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 	for _, r := range in.Spec.Rules {
 		hosts := append([]string{r.Host}, strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))...)
 		if annotation("from-to-www-redirect") == "true" && r.Host != "" {
+			// Add "www." to the host, or remove it if the host already has it.
 			hosts = append(hosts, strings.TrimPrefix("www."+r.Host, "www.www."))
 		}
 		for _, base.host = range hosts {
@@ -128,7 +131,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 			}
 		}
 	}
-	// A name that has only a certificate is asked, too.
+	// Also request the hostnames that appear only in spec.tls.
 	for _, tls := range in.Spec.TLS {
 		for _, host := range tls.Hosts {
 			if len(p.byHost[strings.ToLower(host)]) == 0 {
@@ -141,7 +144,8 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
 	r.path, r.exact = cmp.Or(path.Path, "/"), value(path.PathType) == networkingv1.PathTypeExact
 	r.upstreams = upstreamsOf(namespace, &path.Backend)
-	// The annotations do not decide this: in ingress-nginx, use-regex of one Ingress holds for all paths of its host.
+	// Detect a regular expression by its characters. The annotation use-regex is not reliable, because in ingress-nginx it also affects
+	// other Ingresses with the same host.
 	if strings.ContainsAny(r.path, `\^$*+?()[]{}|`) {
 		r.setRegex()
 	}
@@ -156,7 +160,8 @@ func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []strin
 	return []string{namespace + "/" + service.Name + "/" + cmp.Or(service.Port.Name, strconv.Itoa(int(service.Port.Number)))}
 }
 
-// routeHosts returns the names of a route, or else those of its listeners. It returns none for a route of another class.
+// routeHosts returns a route's hostnames, or the hostnames of its listeners if it has none. It returns nil for a route of an unwanted
+// class.
 func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv1.Hostname, parents []gatewayv1.ParentReference) []string {
 	wanted := len(p.Classes) == 0
 	var hosts []string
@@ -248,7 +253,7 @@ func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 // sample returns one text that the pattern matches, or "".
 func sample(pattern string) string { return cmp.Or(samples(pattern)...) }
 
-// value returns the zero value for nil.
+// deref returns *p, or the zero value if p is nil.
 func value[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
@@ -256,7 +261,7 @@ func value[T any](p *T) (v T) {
 	return v
 }
 
-// orZero gives an empty list one zero entry, which is the default of rules and matches in Gateway API.
+// orDefaultEntry returns a list with one zero entry in place of an empty list, as Gateway API does for rules and matches.
 func orZero[T any](list []T) []T {
 	if len(list) == 0 {
 		return make([]T, 1)

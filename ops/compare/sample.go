@@ -11,12 +11,12 @@ import (
 const (
 	// alternatives is how many branches of a regular expression get a sample.
 	alternatives = 4
-	// longestSample keeps nested repetitions small.
+	// maxSampleLength stops nested repetitions from producing huge samples.
 	longestSample = 1024
 )
 
-// samples returns texts that a regular expression matches from their start: for each branch, one without the optional parts and
-// one with them.
+// samples generates strings that a regular expression matches, for use as request paths. For each branch, it makes one string without
+// the optional parts and one with them. For example, `/(api|web)/.*` gives /api/, /api/x, /web/ and /web/x.
 func samples(pattern string) []string {
 	pattern = withoutLookarounds(pattern)
 	tree, err := syntax.Parse(pattern, syntax.Perl)
@@ -37,15 +37,17 @@ func samples(pattern string) []string {
 	return found
 }
 
-// anchored compiles a pattern as ingress-nginx uses a path: anchored at the start, and in any case. It returns nil for what only PCRE knows.
+// compilePathRegex compiles a pattern as ingress-nginx treats a path: anchored at the start and case-insensitive. It returns nil if
+// the pattern needs PCRE features that Go lacks.
 func anchored(pattern string) *regexp.Regexp {
-	matcher, _ := regexp.Compile("(?i)^(?:" + withoutLookarounds(pattern) + ")") // nil says enough
+	matcher, _ := regexp.Compile("(?i)^(?:" + withoutLookarounds(pattern) + ")") // An error gives nil.
 	return matcher
 }
 
 var lookaround = regexp.MustCompile(`\(\?<?[!=]`)
 
-// withoutLookarounds removes the assertions that Go's regexp lacks. A sample may then miss its rule; both gateways still get the same.
+// withoutLookarounds removes lookahead and lookbehind assertions, which Go's regexp lacks. A sample may then not match the original
+// pattern, but it is still a valid test, because both gateways get the same request.
 func withoutLookarounds(pattern string) string {
 	for {
 		at := lookaround.FindStringIndex(pattern)
@@ -67,6 +69,7 @@ func withoutLookarounds(pattern string) string {
 	}
 }
 
+// sampler writes one sample. branch is the alternative to take at each "|", and repeats is how often to write each optional part.
 type sampler struct {
 	branch, repeats int
 	text            strings.Builder
@@ -106,7 +109,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 	}
 }
 
-// member picks a character of a class, which is a list of ranges. It prefers those that need no encoding.
+// pickFromClass picks a character from a character class, given as pairs of range bounds. It prefers characters that need no URL encoding.
 func member(ranges []rune) rune {
 	for _, r := range "x1abcdefghijklmnopqrstuvwyz023456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_/." {
 		for bounds := range slices.Chunk(ranges, 2) {
@@ -115,5 +118,5 @@ func member(ranges []rune) rune {
 			}
 		}
 	}
-	return append(ranges, unicode.ReplacementChar)[0]
+	return append(ranges, unicode.ReplacementChar)[0] // the class's first character, unless the class is empty
 }
