@@ -22,10 +22,12 @@ import (
 	"headgate/vip/speaker"
 )
 
-// groupsPerFamily must be the same on all hosts and in all releases, as must groupName.
+// The addresses of Services fail over in groups, each of which counts as one virtual IP (VIP) in the election.
+// groupsPerFamily and groupName must never change, because hosts of all releases must form the same groups.
 const groupsPerFamily = 8
 
-// groupName depends on the address and its advertisements alone, so no change of other addresses or of pools moves it to another group.
+// groupName returns the failover group of an address. It depends only on the address and its BGP settings, so that changes to other
+// addresses or pools never move the address to another group.
 func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	family := 6
 	if a.Is4() {
@@ -35,24 +37,25 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	switch plan.Mode(a) {
 	case bgpconfig.Owner:
 		name = "bgp-" + name
-	case bgpconfig.All: // nothing is to be spread over owners
+	case bgpconfig.All: // All hosts serve these addresses, so one group is enough.
 		name = fmt.Sprintf("ecmp-ipv%d", family)
 	default:
 		return vipclient.ServiceGroupPrefix + name
 	}
-	if hosts := plan.Hosts(a); hosts != nil { // a host announces all addresses of a group, or none
+	// A host announces either all addresses of a group or none, so each set of allowed hosts needs its own group.
+	if hosts := plan.Hosts(a); hosts != nil {
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(strings.Join(hosts, " "))))
 	}
 	return vipclient.ServiceGroupPrefix + name
 }
 
-// site describes the networks around this host.
+// hostNetwork describes the networks to which this host is connected.
 type site struct {
 	reach.Host
 	links []net.Interface
-	// tunnels are those to pods, by the interface that they run over.
+	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
 	tunnels map[string][]string
-	edge    []netip.Addr
+	edge    []netip.Addr // the addresses of the gateway hosts
 }
 
 // networkOf returns the index of the network that holds an address, or -1.
@@ -60,7 +63,8 @@ func (s site) networkOf(a netip.Addr) int {
 	return slices.IndexFunc(s.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
 }
 
-// uplink is the interface by which packets for an address of BGP probably arrive: that towards a router, or of a default route. It may be "".
+// uplink guesses the interface on which packets for BGP addresses arrive: the interface towards a BGP peer, or else the interface of a
+// default route. It returns "" if there is neither.
 func (s site) uplink(plan bgpconfig.Plan) string {
 	for _, peer := range plan.Peers {
 		if peer.Unnumbered() && slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
@@ -76,22 +80,22 @@ func (s site) uplink(plan bgpconfig.Plan) string {
 	return ""
 }
 
-// placement assigns the shared addresses to interfaces and groups. It is never changed once it is made. It checks the addresses again, because
-// the daemon parses untrusted objects, and the network may differ after a reboot.
+// placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
+// It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
 type placement struct {
 	network    *nat.Network
 	plan       bgpconfig.Plan
 	groups     []speaker.VIP
-	elected    int                         // of the groups: those that do not move with a configured VIP
-	offLink    []netip.Addr                // in no network of this host, and not known to be routed
-	vipOf      map[netip.Addr]string       // of all shared addresses
-	interfaces map[netip.Addr]string       // likewise
-	modes      map[netip.Addr]speaker.Mode // likewise
+	elected    int                   // number of groups that do not just follow a configured VIP
+	offLink    []netip.Addr          // addresses outside the host's subnets, and not known to be routed to it
+	vipOf      map[netip.Addr]string // the name of the VIP or group of each shared address
+	interfaces map[netip.Addr]string
+	modes      map[netip.Addr]speaker.Mode // ARP or BGP
 	refused    map[netip.Addr]error
-	taken      map[netip.Addr]string // addresses that no service may have, and why
-	own        map[netip.Addr]bool   // of the edge hosts, shared or not
+	taken      map[netip.Addr]string // addresses that no service may use, with the reason
+	own        map[netip.Addr]bool   // all addresses of the gateway hosts, including shared addresses
 
-	controlPlane netip.Addr // its VIP, or the zero value
+	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
 
 func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[netip.Addr]string) *placement {
@@ -122,7 +126,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[ne
 		p.taken[d.Via] = "the default gateway"
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(addresses), netip.Addr.Compare) {
-		if p.vipOf[a] != "" { // a pool may hold a configured VIP, whose other ports stay open
+		if p.vipOf[a] != "" { // A pool may contain a configured VIP, which has been placed above.
 			continue
 		}
 		if err := p.add(c, configured, s, a, addresses[a]); err != nil {
@@ -130,7 +134,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[ne
 		}
 	}
 	if plane := c.VIP.ControlPlane; plane.Enabled() {
-		// As on a service address, all other ports are closed. Otherwise a Gateway on all addresses of the host would be served here, too.
+		// Treat it like a service address, on which unused ports are closed. Otherwise a Gateway on 0.0.0.0 would be reachable there.
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
@@ -139,7 +143,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[ne
 	return p
 }
 
-// add places a service address. named is the interface of its pool, or "".
+// add places a service address. iface is the interface that its pool specifies, or "".
 func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a netip.Addr, named string) (err error) {
 	switch {
 	case !forward.Routable(a):
@@ -151,13 +155,14 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 	}
 	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
 	address := speaker.Address{IP: a, Bits: a.BitLen()}
+	// If the router forwards the address to a configured VIP, the address follows that VIP.
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
 		group.Name = p.vipOf[vip]
 		group.Mode = p.modes[vip]
 		named = p.interfaces[vip]
 		address.Routed = true
 	}
-	// Routers bring the packets for such an address, so it need not lie in a network of this host.
+	// An address that is also announced by BGP does not have to be in one of this host's subnets.
 	alsoByBGP := p.plan.AddsToARP(a)
 	if alsoByBGP && s.networkOf(a) < 0 {
 		named = cmp.Or(named, c.VIP.Interface, s.uplink(p.plan))
@@ -178,6 +183,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 	return nil
 }
 
+// interfaceOf chooses the interface for an ARP address: the pool's interface, else the interface of its subnet, else vip.interface.
 func (s site) interfaceOf(c config.Config, a netip.Addr, named string) (string, error) {
 	if at := s.networkOf(a); at >= 0 {
 		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
@@ -199,6 +205,7 @@ func (s site) interfaceOf(c config.Config, a netip.Addr, named string) (string, 
 	return named, nil
 }
 
+// addToGroup adds the address to its failover group, and creates the group if necessary.
 func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
 	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
@@ -228,12 +235,12 @@ func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speak
 	return nil
 }
 
-// returns lists the interfaces whose peers can reply to a shared address. A peer that reaches the host's address in a network also reaches a
-// shared one there. About other networks only the administrator knows.
+// returnPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
+// By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
 func (s site) returns(mode string) (list []nat.Return) {
 	switch mode {
 	case config.SNATVIP:
-		return []nat.Return{{}}
+		return []nat.Return{{}} // The zero value matches all interfaces.
 	case config.SNATHost:
 		return nil
 	}
@@ -247,7 +254,8 @@ func (s site) returns(mode string) (list []nat.Return) {
 	return list
 }
 
-// admit returns the part of a service that the kernel may get, or nil. The error says why something is left out.
+// admit validates a service, and removes endpoints to which the kernel must not forward. It returns nil if the whole service is invalid.
+// The error explains what was left out.
 func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Check()); err != nil {
 		return nil, err
@@ -265,7 +273,7 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	return &kept, fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
 }
 
-// openVIPs returns the VIPs that lead to the listeners on all addresses of the host. The control plane's VIP does not.
+// openVIPs returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all except the VIP of the Kubernetes API.
 func (p *placement) openVIPs() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(p.network.VIPs), func(a netip.Addr) bool { return a == p.controlPlane })
 }

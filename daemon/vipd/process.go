@@ -1,9 +1,9 @@
-// Package vipd is the VIP process, `headgate vip run`. It connects vip/speaker, which makes the decisions, to the kernel's addresses, ARP,
-// NDP and BGP, the detectors, gossip and the local proxy. It serves the socket that api/vipclient calls, and needs neither the daemon nor the
-// cluster.
+// Package vipd implements the VIP process, `headgate vip run`, which moves virtual IPs (VIPs) between gateway hosts.
+// vip/speaker makes the decisions. This package connects it to the kernel's addresses, ARP, NDP, BGP, heartbeats, gossip and the local
+// nginx. It serves the socket that api/vipclient calls, and works without the daemon and without the cluster.
 //
-// Because it has CAP_NET_ADMIN, it also keeps the routes to pods and the kernel's part of TCP and UDP services. On a host without VIPs it does
-// nothing else.
+// Because the process has CAP_NET_ADMIN, it also manages the IP routes to pods and the kernel's rules for TCP and UDP services.
+// On a host without VIPs, that is all it does.
 package vipd
 
 import (
@@ -34,13 +34,13 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Process is one `headgate vip run`.
+// Process holds all parts of the VIP process.
 type Process struct {
-	// LogLevel answers /v1/log-level on the admin socket; it is set before Run. nil: the level is fixed.
+	// LogLevel handles /v1/log-level on the admin socket. Set it before Run. If it is nil, the level cannot be changed.
 	LogLevel http.Handler
 	// Reread reads the configuration again. It may be replaced before Run.
 	Reread func() (config.Config, error)
-	// ConfigFaults are shown in the status: the parts of the configuration that are not used. The caller may add some before Run.
+	// ConfigFaults describes parts of the configuration that could not be used, for the status. The caller may add entries before Run.
 	ConfigFaults []string
 	// changedKeys are the keys that a reload could not apply to this process.
 	changedKeys atomic.Pointer[[]string]
@@ -52,21 +52,21 @@ type Process struct {
 	log     *slog.Logger
 	paths   vipclient.Paths
 
-	scheduler        string    // for people
-	throttle         *throttle // nil: none is needed
+	scheduler        string    // such as "SCHED_RR 10", for the status
+	throttle         *throttle // nil unless the process has real-time priority
 	socket           *socket.Socket
-	metrics          *component.Set // nil: off
+	metrics          *component.Set // nil if metrics are off
 	addresses        *addr.Set
 	kernel           *kernel
-	wire             *wire
+	wire             *wire // ARP and NDP
 	bgp              *bgp.Speaker
 	routers          *routers
-	rehash           *rehash
-	gossip           *gossip.Gossip      // nil: this host is alone
-	detector         *heartbeat.Detector // likewise
+	rehash           *rehash             // keeps connections alive when BGP routers pick another host
+	gossip           *gossip.Gossip      // nil on a single host
+	detector         *heartbeat.Detector // nil on a single host
 	members          *members
 	proxy            *proxyCheck
-	grader           *grader
+	grader           *grader // fetches the host's health from the daemon
 	hooks            *hooks
 	floating         *floatingIPs // nil without vip.hook
 	flows            *drainer
@@ -74,19 +74,19 @@ type Process struct {
 	routes           *noderoutes.Keeper
 	services         *services
 	keys             *keys
-	startOver        chan struct{}    // capacity 1: one token is enough
+	startOver        chan struct{}    // signals that the first VIP has been configured; capacity 1
 	speaker          *speaker.Speaker // nil without VIPs; then only socket, routes and services exist
-	faults           []string         // of this host's settings, found at the start
+	faults           []string         // wrong kernel settings that were found at startup
 
 	memberEvents chan speaker.MemberEvent
 	health       chan speaker.Health
 }
 
-// ErrNothing says that the configuration has no VIP.
+// ErrNoVIP means that the configuration has no VIP.
 var ErrNothing = errors.New("no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
 
-// New builds every part and opens the sockets; it owns nothing yet. What it opened is closed again when it fails.
-// The scheduler must be chosen before, because the detectors' defaults depend on it: see Realtime.
+// New creates all parts and opens their sockets, but does not take any VIP yet. On an error, it closes them again.
+// If the process should have real-time priority, call EnableRealtime first, because the heartbeat defaults depend on it.
 func New(ctx context.Context, c config.Config, version string, log *slog.Logger) (*Process, error) {
 	host, err := c.Gossip.Name()
 	if err != nil && c.SharesAddresses() {
@@ -131,7 +131,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
 	p.openFloatingIPs()
 	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
-	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
+	if err := p.openMembers(); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
 		return err
 	}
 	p.transitionCounts = newTransitionCounts()
@@ -142,10 +142,10 @@ func (p *Process) open(ctx context.Context) error {
 	return p.openSpeaker()
 }
 
-// lasting is the lifetime of addresses that nobody could take over.
+// longLifetime is how long addresses outlive this process if no other host could take them over.
 const lasting = time.Minute
 
-// checkSettings sets the kernel's settings that VIPs need, or complains.
+// applySysctls sets the kernel parameters that VIPs need, and returns a message for each that it could not set.
 func (p *Process) checkSettings(interfaces []string) (faults []string) {
 	for _, name := range interfaces {
 		settings, err := addr.Sysctls(name)
@@ -163,7 +163,7 @@ func (p *Process) checkSettings(interfaces []string) (faults []string) {
 	return faults
 }
 
-// openMembers opens gossip and the detectors, unless this host is alone.
+// openMembers sets up gossip and heartbeats, unless no other host is configured.
 func (p *Process) openMembers() error {
 	g := p.config.Gossip
 	if len(g.Peers) == 0 {
@@ -178,7 +178,7 @@ func (p *Process) openMembers() error {
 	}
 	keys := &keys{}
 	p.keys = keys
-	// Two hosts with one name would mistake each other's messages for their own.
+	// Do not serve while another host has the same name, because each would mistake the other's messages for its own.
 	p.proxy.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
@@ -191,11 +191,12 @@ func (p *Process) openMembers() error {
 	v := p.config.VIP
 	listen := v.Listen
 	if listen.Addr().IsUnspecified() {
-		// The address that gossip advertises is one of this host, never a VIP.
+		// Use the gossip address, which always belongs to this host and is never a VIP.
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
-	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil { // otherwise a member may be on another link
+	// Only expect link-layer heartbeats with plain ARP. With BGP or floating IPs, the hosts may be on different links.
+	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
 		links = v.Interfaces()
 	}
 	p.detector, err = heartbeat.New(heartbeat.Config{
@@ -218,14 +219,15 @@ func (p *Process) openMembers() error {
 	return nil
 }
 
-// beatOnLinks adds link heartbeats that members need not answer. Hosts that share only the network of a pool must still be able to hand over.
+// addOptionalHeartbeatLinks also sends heartbeats on the interfaces of the VIPs and groups, without requiring replies there.
+// Hosts whose only common network is that of an address pool must still be able to hand over addresses.
 func (p *Process) beatOnLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
 		p.detector.AlsoUse(append(p.config.OnLink().Interfaces(), interfacesOf(groups)...))
 	}
 }
 
-// own returns this host's addresses on the VIPs' networks. It first adds one where there is none.
+// ownAddresses returns this host's own addresses on the VIPs' networks. It first adds an address to any interface that has none.
 func (p *Process) own() []netip.Addr {
 	p.kernel.hold()
 	return p.flows.own()
@@ -249,12 +251,12 @@ func (p *Process) openSpeaker() error {
 	return err
 }
 
-// expected is how many other hosts gossip.members names. This host's own addresses do not count.
+// expectedMembers returns the number of other hosts in gossip.members.
 func (p *Process) expected() int {
 	return p.config.Gossip.OtherMembers(p.host)
 }
 
-// Publish implements speaker.Publisher.
+// Publish implements speaker.Publisher. It sends the speaker's state to the other hosts with the heartbeats.
 func (p *Process) Publish(state []byte) {
 	if p.detector == nil {
 		return
@@ -262,12 +264,12 @@ func (p *Process) Publish(state []byte) {
 	if c := p.services.copier; c != nil {
 		c.Flush()
 	}
-	if err := p.detector.Publish(state); err != nil { // the speaker keeps below the limit
+	if err := p.detector.Publish(state); err != nil { // This should not happen: the speaker limits the state's size.
 		p.log.Error("state not published", "err", err)
 	}
 }
 
-// observe hears of each transition, from the speaker's goroutine.
+// onTransition is called from the speaker's goroutine whenever a VIP changes its state on this host.
 func (p *Process) observe(t speaker.Transition) {
 	p.transitionCounts.count(t)
 	p.hooks.notifyOf(t)
@@ -281,8 +283,8 @@ func (p *Process) observe(t speaker.Transition) {
 	}
 }
 
-// Run owns the VIPs until ctx ends or a part fails, and returns the first error. It stops in stages: first the speaker hands over its VIPs,
-// then the parts that it uses stop, and the socket and the metrics go last.
+// Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages: first the speaker
+// hands over its VIPs, then the parts that it uses stop, and finally the socket and the metrics.
 func (p *Process) Run(ctx context.Context) error {
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
@@ -315,7 +317,7 @@ func (p *Process) Run(ctx context.Context) error {
 	return nil
 }
 
-// close closes what open opened and Run did not.
+// close releases all resources that are still open.
 func (p *Process) close() error {
 	var errs []error
 	if p.gossip != nil {

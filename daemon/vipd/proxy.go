@@ -22,35 +22,37 @@ import (
 	"headgate/vip/speaker"
 )
 
-// proxyCheck finds out whether the local proxy can serve. It polls the state, and pauses that while a worker answers the cheaper echoes.
+// proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
+// It polls nginx's state on the control socket. While nginx is healthy, it mostly sends cheaper pings ("echoes") instead.
 type proxyCheck struct {
 	log     *slog.Logger
 	state   func(ctx context.Context) (luapush.State, error)
-	echo    func(ctx context.Context) (echoer, error) // nil: only the state is polled
+	echo    func(ctx context.Context) (echoer, error) // nil disables echoes
 	every   func(ctx context.Context, period time.Duration, f func()) error
 	close   func()
-	timeout time.Duration // after which a silent proxy counts as hung
+	timeout time.Duration // after this time without a response, nginx counts as hung
 	look    func(pids []int) condition
-	veto    func() string // why this host must not serve although its proxy can; "" when it may
+	veto    func() string // returns another reason why this host must not serve, or ""
 
 	relay relayCheck
 
-	pids      []int  // of the workers that were seen last
-	luaBuild  string // likewise
-	echoFails string // the Lua build that is too old to answer echoes
-	// newWorkers is set while pids changes from poll to poll. More workers may be starting, which diagnose must know.
+	pids      []int  // of the workers, from the last response
+	luaBuild  string // version of nginx's Lua code, from the last response
+	echoFails string // a version that is too old to support echoes
+	// newWorkers is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
 	newWorkers bool
 }
 
 const (
-	// checkEvery is the time between two polls of the state. With the timeout it bounds how long a hung proxy goes unnoticed; a dead one fails the next
-	// check.
+	// statePollInterval is the time between two polls. A dead nginx is noticed within that time, and a hung nginx after that time plus
+	// the timeout.
 	checkEvery = 30 * time.Millisecond
-	// starvedTimeouts is how many timeouts a proxy gets while its workers wait for a CPU. With 30 busy processes on two cores, 0.4 s was too short.
+	// starvedTimeouts is how many timeouts in a row are tolerated while the workers are waiting for a CPU.
+	// With 30 busy processes on two cores, a total of 0.4 s proved too short.
 	starvedTimeouts = 10
-	// late is the delay of a timer that shows that this process itself was stopped or starved.
+	// If a timer fires more than maxTimerDelay late, this process itself was suspended or starved.
 	late = 50 * time.Millisecond
-	// questionLimit ends a question that nobody waits for any more.
+	// requestTimeout ends requests that the check has already given up on.
 	questionLimit = 10 * time.Second
 )
 
@@ -60,13 +62,13 @@ func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
-	if p.timeout >= 2*echoEvery { // echoes are too far apart for a shorter one
+	if p.timeout >= 2*echoEvery { // Echoes are too infrequent for a shorter timeout.
 		p.echo = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
 	}
 	return p
 }
 
-// answer is what one question gave.
+// pollResult is the result of one request for nginx's state.
 type answer struct {
 	state luapush.State
 	err   error
@@ -116,13 +118,13 @@ func (p *proxyCheck) notifyOf(now, last speaker.Health) {
 	}
 }
 
-// ask checks the proxy once. A starved proxy gets more time than a hung one, so that a busy host does not hand its VIPs to an equally busy
-// one. Time in which this process did not run does not count. overdue reports whether an echo is still unanswered: then a part of the timeout has
-// passed already.
+// checkOnce polls nginx and returns its health. An nginx that is starved of CPU gets more time than a hung nginx, so that a busy host
+// does not hand its VIPs to an equally busy host. Time during which this process was not running does not count.
+// echoOverdue reports whether an echo is still unanswered. In that case, a part of the first timeout has already passed.
 func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer, 1) // so that the goroutine ends when nobody waits any more
+	answers := make(chan answer, 1) // buffered, so that the goroutine never blocks
 	go func() { answers <- p.poll(ctx) }()
 	for waits, short := 0, overdue(); waits < starvedTimeouts; short = false {
 		limit := p.timeout
@@ -158,7 +160,7 @@ func (p *proxyCheck) poll(ctx context.Context) (a answer) {
 	return a
 }
 
-// await waits for an answer. in reports that the timer fired in time.
+// awaitResult waits for a result until the limit. timerOnTime is false if the timer fired late, so that the timeout proves nothing.
 func await(ctx context.Context, answers <-chan answer, limit time.Duration) (a answer, in, answered bool) {
 	begin := time.Now()
 	timer := time.NewTimer(limit)
@@ -173,6 +175,7 @@ func await(ctx context.Context, answers <-chan answer, limit time.Duration) (a a
 	}
 }
 
+// evaluate derives nginx's health from a poll, and remembers the workers.
 func (p *proxyCheck) judge(a answer) speaker.Health {
 	switch {
 	case errors.Is(a.err, luapush.ErrFull):
@@ -196,18 +199,18 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 	case len(a.state.Workers) == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}
 	case a.state.Listeners != nil && *a.state.Listeners == 0:
-		// Anything that answers on the VIP's ports is then another program.
+		// If anything accepts connections on the VIP's ports, it must be another program.
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
 	}
 	return speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}
 }
 
-// condition is why a proxy does not answer.
+// stallCause is the reason why nginx does not respond.
 type condition int
 
 const (
-	hung    condition = iota // its workers are stopped, gone, or sleep although they are asked
-	starved                  // they would run if they got the CPU, or wait for a disk
+	hung    condition = iota // The workers are stopped, gone, or asleep despite a pending request.
+	starved                  // The workers are waiting for a CPU or a disk.
 )
 
 // diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
@@ -222,7 +225,7 @@ func diagnose(pids []int) condition {
 			asleep = true
 		}
 	}
-	const crowd = 2 // processes that want to run, for each CPU
+	const crowd = 2
 	if asleep && runnable() > crowd*runtime.NumCPU() {
 		return starved
 	}
@@ -244,7 +247,7 @@ func runnable() int {
 	return n
 }
 
-// proxyHealth brings the proxy's health to the speaker.
+// runProxyCheck runs the health checks of nginx and the stream process, and reports the results to the VIP state machine.
 func (p *Process) proxyHealth(ctx context.Context) error {
 	var checks sync.WaitGroup
 	defer checks.Wait()

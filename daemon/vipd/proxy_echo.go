@@ -11,60 +11,62 @@ import (
 )
 
 const (
-	// echoEvery is the time between two echoes. It is that of the heartbeats, so that one wake-up sends both.
+	// An echo is a cheap ping to one nginx worker. While echoes succeed, the health check rarely has to poll nginx's full state.
+	// echoInterval equals the heartbeat interval, so that one wake-up sends both.
 	echoEvery = 50 * time.Millisecond
-	// echoLead is the part of the timeout that has passed when an echo is overdue. A hung proxy is then noticed as soon after its last answer as
-	// with polls of the state: checkEvery and the timeout.
+	// echoLead is deducted from the next poll's timeout if an echo is overdue. That way, a hung nginx is detected just as fast as with
+	// polling alone: statePollInterval plus the timeout after its last response.
 	echoLead = 2*echoEvery - checkEvery
-	// stateEvery is the longest time between two polls of the state. Each costs as much as twenty echoes.
+	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	stateEvery = 5 * time.Second
 )
 
-// echoer is a luapush.Echo.
+// echoer is a connection for echoes. luapush.Echo implements it.
 type echoer interface {
 	Ask() error
 	Await() error
 	Close()
 }
 
-// echoes is the exchange with one worker. It never makes the proxy count as unready, because another worker may serve. It only ends the pause
-// between two polls of the state.
+// echoSession is a series of echoes to one worker. A failed echo does not make nginx unhealthy, because other workers may still serve.
+// It only triggers a poll of the full state.
 type echoes struct {
 	conn       echoer
 	unanswered atomic.Bool
-	last       atomic.Bool   // the next answer ends the exchange
-	ended      chan struct{} // closed when the reader has ended
+	last       atomic.Bool   // end the session after the next reply
+	ended      chan struct{} // closed when readReplies has returned
 }
 
-// followEchoes returns once the state must be polled again: the worker has closed the connection or is late, this host must not serve, or
-// stateEvery has passed. The caller ends the result, which is nil if there was no exchange.
+// runEchoSession sends echoes until the state must be polled again. That is the case if the worker closes the connection or replies
+// late, if this host must stop serving for another reason, or after maxStatePollInterval.
+// The caller must call end on the result, which is nil if no session was started.
 func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 	if p.echo == nil || p.echoFails == p.luaBuild {
 		return nil
 	}
 	conn, err := p.echo(ctx)
 	if err != nil {
-		return nil // the next poll finds out why
+		return nil // The next poll will report the cause.
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	e := &echoes{conn: conn, ended: make(chan struct{})}
-	e.unanswered.Store(true) // opening is the first question
+	e.unanswered.Store(true) // Opening the connection counts as the first echo.
 	go func() { stop(e.read()) }()
 	asked := time.Now()
 	until := time.Now().Add(tick.Until(stateEvery) - echoEvery/2)
-	_ = p.every(ctx, echoEvery, func() { // without a timer, the state is polled
+	_ = p.every(ctx, echoEvery, func() { // If the timer fails, the caller falls back to polling.
 		now := time.Now()
 		switch unanswered := e.unanswered.Load(); {
-		case unanswered && now.Sub(asked) < echoEvery*9/10: // it was not sent at the previous tick
+		case unanswered && now.Sub(asked) < echoEvery*9/10: // The worker has not had a full interval yet.
 		case unanswered || p.relay.lost() || p.veto() != "":
 			stop(nil)
 		default:
 			asked = now
-			// The state is polled right after an answer, or a hang that begins between the two would be noticed later.
+			// End the session right after a reply. Otherwise a hang that begins between that reply and the poll would be detected late.
 			e.last.Store(p.newWorkers || now.After(until))
 			e.unanswered.Store(true)
-			_ = conn.Ask() // the reader sees the end of the connection
+			_ = conn.Ask() // readReplies notices a broken connection.
 		}
 	})
 	if errors.Is(context.Cause(ctx), luapush.ErrNoEcho) {
@@ -73,12 +75,12 @@ func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 	return e
 }
 
-// read notes the answers until the last one, or until the connection ends, and returns why it did.
+// readReplies records replies until the session's last reply, or until the connection fails.
 func (e *echoes) read() error {
 	defer close(e.ended)
 	for {
 		err := e.conn.Await()
-		last := e.last.Load() // before the next question may be asked
+		last := e.last.Load() // Read this first, because the next line allows another echo.
 		e.unanswered.Store(false)
 		if err != nil || last {
 			return err
@@ -86,7 +88,7 @@ func (e *echoes) read() error {
 	}
 }
 
-// overdue reports whether the worker has neither answered the last question nor closed the connection. e may be nil.
+// overdue reports whether an echo is unanswered while the connection is still open. e may be nil.
 func (e *echoes) overdue() bool { return e != nil && e.unanswered.Load() }
 
 // end closes the connection. e may be nil.

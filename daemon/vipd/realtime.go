@@ -10,15 +10,15 @@ import (
 	"headgate/internal/process"
 )
 
-// priority is low among real-time processes: the kernel's own threads that matter run above it.
+// realtimePriority is low for a real-time process, so that important kernel threads still take precedence.
 const priority = 10
 
-// maxRounds bounds how often the threads are listed: Go may start one meanwhile.
+// maxRounds limits the passes over the threads. One pass may not be enough, because Go can start a thread meanwhile.
 const maxRounds = 10
 
-// Realtime puts all threads of the process under SCHED_RR (sched(7)), because Go's timers and poller run on other threads than the goroutines
-// that wait for them. Later threads inherit it. The kernel reserves a twentieth of each CPU for other processes (sched_rt_runtime_us), so an
-// endless loop here cannot take the host down.
+// EnableRealtime switches the process to SCHED_RR (sched(7)), so that heartbeats stay on time on a busy host.
+// It changes all threads, because Go's timers and network poller can run on any of them. New threads inherit the policy.
+// An endless loop cannot freeze the host, because the kernel reserves 5% of each CPU for other processes (sched_rt_runtime_us).
 func Realtime() error {
 	for range maxRounds {
 		changed, err := realtimeThreads()
@@ -29,6 +29,7 @@ func Realtime() error {
 	return nil
 }
 
+// makeThreadsRealtime switches all current threads to SCHED_RR, and reports whether it changed any.
 func realtimeThreads() (bool, error) {
 	ids, err := process.Host.Self().Threads()
 	if err != nil {
@@ -42,7 +43,7 @@ func realtimeThreads() (bool, error) {
 		}
 		err = unix.SchedSetAttr(id, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: priority}, 0)
 		if errors.Is(err, unix.ESRCH) {
-			continue // it has ended
+			continue // The thread has exited.
 		}
 		if err != nil {
 			return changed, fmt.Errorf("run under SCHED_RR: %w", err)

@@ -19,20 +19,22 @@ import (
 )
 
 const (
-	// joinLimit is how long a host that starts waits for its place in the others' rings, before it announces anyway.
+	// joinTimeout is how long a starting host waits to be included in the forwarding ring. After that, it announces its addresses anyway.
 	joinLimit = 5 * time.Second
-	// joinCheck is how often it looks meanwhile.
+	// joinPollInterval is how often the host checks during that time.
 	joinCheck = 20 * time.Millisecond
 )
 
-// rehash leads packets that routers send to the wrong host to the right one. It gives the tunnel of vip/drain the members and the addresses
-// of BGP, and the services their range of source ports.
+// rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined.
+// A packet can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel
+// of vip/drain. rehash tells that tunnel the hosts and addresses. It also gives each host its own range of NAT source ports, so that a
+// pod's reply can be traced to the right host.
 type rehash struct {
 	p       *Process
-	tunnel  *drain.Tunnel // nil: this host is alone, or vip.flowPort is 0
-	shares  atomic.Pointer[drain.Shares]
-	waiting atomic.Bool   // nothing may be announced yet
-	wake    chan struct{} // capacity 1: one token is enough
+	tunnel  *drain.Tunnel                // nil on a single host, or if vip.flowPort is 0
+	shares  atomic.Pointer[drain.Shares] // how the source ports are divided among the hosts
+	waiting atomic.Bool                  // set until this host may announce its addresses
+	wake    chan struct{}                // capacity 1
 }
 
 func (p *Process) openRehash() {
@@ -49,7 +51,7 @@ func (p *Process) openRehash() {
 	p.routers.rejoined = r.rejoined
 }
 
-// look makes run read members and addresses again. It does not block, and may be called on nil.
+// refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
 func (r *rehash) look() {
 	if r == nil {
 		return
@@ -57,7 +59,7 @@ func (r *rehash) look() {
 	wakeup.Send(r.wake)
 }
 
-// expect reports that the hosts that announce an address are changing.
+// expectRehash tells the tunnel that the set of hosts that announce an address is changing.
 func (r *rehash) expect() {
 	if r.tunnel != nil {
 		r.tunnel.Unsettle()
@@ -71,18 +73,18 @@ func (r *rehash) share(s drain.Shares) {
 	r.look()
 }
 
-// home names the host that hands out a source port of the addresses that all hosts announce.
+// ownerOfPort returns the host whose range contains a NAT source port.
 func (r *rehash) home(port uint16) string { return r.shares.Load().Home(port) }
 
 func (r *rehash) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if r.tunnel != nil {
-		r.tunnel.Set(r.plan()) // an empty one would remove the tunnel of the previous process
+		r.tunnel.Set(r.plan()) // Set the plan first, or Run would remove the previous process's tunnel.
 		g.Go(func() error { return r.tunnel.Run(ctx) })
 	} else if err := drain.RemoveTunnel(); err != nil {
 		r.p.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
-	var joinBy time.Time // zero while there is no address of BGP
+	var joinBy time.Time // zero until there is a BGP address
 	var again <-chan time.Time
 	for {
 		plan := r.plan()
@@ -107,7 +109,7 @@ func (r *rehash) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return g.Wait()
 		case <-r.wake:
-			again = time.After(joinCheck) // the speaker reports a change before its status shows it
+			again = time.After(joinCheck) // Check again soon, because the VIP status lags behind the notification.
 		case <-again:
 		case <-next:
 		}
@@ -121,7 +123,8 @@ func (r *rehash) watchTables(ctx context.Context) error {
 	return nil
 }
 
-// join ends the wait once the other hosts search this one, too. Until the speaker has listened, it does not know who they are.
+// tryJoin allows announcements once this host is part of the ring, or the deadline has passed.
+// While a VIP is in the state Init, this host does not know the other hosts yet.
 func (r *rehash) join(by time.Time) (joined bool) {
 	if !r.waiting.Load() {
 		return true
@@ -135,10 +138,11 @@ func (r *rehash) join(by time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports that this host would cut no connection of another one.
+// prepared reports whether this host can receive traffic without breaking the connections of other hosts.
 func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.Informed() }
 
-// rejoined reports that a host whose sessions are back may announce again. Alone in its ring, it first listens for heartbeats.
+// rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
+// If it seems to be alone in the ring, it first waits long enough to receive heartbeats from other hosts.
 func (r *rehash) rejoined(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
@@ -163,7 +167,8 @@ func (r *rehash) plan() drain.Plan {
 	return plan
 }
 
-// ports is this host's range of source ports. There is none where pods' replies could land on a host that cannot pass them on.
+// sourcePortRange returns this host's lowest and highest NAT source port. It returns zeros if the tunnel does not work, because a
+// pod's reply could then reach a host that cannot pass it on.
 func (r *rehash) ports() [2]uint16 {
 	if !r.p.routers.alone && (r.tunnel == nil || len(r.problems()) > 0) {
 		return [2]uint16{}
@@ -173,7 +178,7 @@ func (r *rehash) ports() [2]uint16 {
 	return [2]uint16{lowest, highest}
 }
 
-// status is nil without a tunnel. It may be called on nil.
+// status returns the state of the tunnel, or nil if there is none. r may be nil.
 func (r *rehash) status() *drain.TunnelStatus {
 	if r == nil || r.tunnel == nil {
 		return nil
@@ -181,7 +186,7 @@ func (r *rehash) status() *drain.TunnelStatus {
 	return r.tunnel.Status()
 }
 
-// problems leaves out the hosts that have no connections to an address of BGP, such as those of an older release.
+// problems describes the tunnel's faults. It ignores unreachable hosts that serve no BGP address, such as hosts of an older release.
 func (r *rehash) problems() (list []string) {
 	s := r.status()
 	if s == nil {
@@ -204,8 +209,8 @@ func (r *rehash) problems() (list []string) {
 	return list
 }
 
-// route tells the rules which addresses BGP announces. Pods behind the routers' interface reply to those through the routers.
-// auto is the default of vip.snat.
+// addBGPAddresses tells the NAT rules which addresses are announced by BGP. autoSNAT is set if vip.snat has its default value.
+// Pods behind the uplink are then assumed to be able to reply to those addresses through the routers.
 func (p *placement) route(s site, auto bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if p.modes[a].BGP() {
@@ -225,7 +230,7 @@ func (p *placement) route(s site, auto bool) { //nolint:revive // flag-parameter
 	}
 }
 
-// spread reports that all hosts announce an address.
+// isECMP reports whether all hosts announce the address.
 func (s *services) spread(a netip.Addr) bool { return s.served.Load().modes[a] == speaker.ByAll }
 
 func (s *services) setPorts(ports [2]uint16) {
@@ -234,7 +239,7 @@ func (s *services) setPorts(ports [2]uint16) {
 	if s.ports == ports {
 		return
 	}
-	if s.ports = ports; s.rules == nil { // prepare passes them on
+	if s.ports = ports; s.rules == nil { // The ports are applied when the rules are created.
 		return
 	}
 	if err := s.rules.SetPorts(ports[0], ports[1]); err != nil {

@@ -11,11 +11,13 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// relayFailures is the number of failed checks in a row after which systemd's restart of the stream process has not helped.
+// maxRelayFailures is the number of consecutive failed pings after which the stream process counts as lost.
+// By then, systemd should have restarted it.
 const relayFailures = 3
 
-// relayCheck notices that the stream process is gone while there are streams for it. One that has never answered does not count:
-// a host on which it cannot start must still be able to serve HTTP.
+// relayCheck is the health check of the stream process, the user-space TCP proxy. If that process is lost, the virtual IPs move to
+// another host. The check only applies while the process has ports to serve, and after it has responded at least once.
+// A host on which it cannot start at all must still be able to serve HTTP.
 type relayCheck struct {
 	answered bool
 	failures atomic.Int64
@@ -25,7 +27,7 @@ func (r *relayCheck) lost() bool { return r.failures.Load() >= relayFailures }
 
 func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	for {
-		next := tick.After(time.Second) // a ping that times out takes longer
+		next := tick.After(time.Second) // Start the timer first, because a ping can take longer than that.
 		r.look(ctx, paths)
 		select {
 		case <-ctx.Done():
@@ -37,7 +39,7 @@ func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 
 func (r *relayCheck) look(ctx context.Context, paths assemble.Paths) {
 	switch _, err := os.Stat(paths.Streams); {
-	case err != nil:
+	case err != nil: // Without this file, there is nothing to serve.
 		r.failures.Store(0)
 	case relay.Ping(ctx, paths.ProxyDir) == nil:
 		r.answered = true

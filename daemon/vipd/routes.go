@@ -15,6 +15,7 @@ import (
 	"headgate/sync/backend/noderoutes"
 )
 
+// openRoutes creates the manager of the kernel's IP routes to pods.
 func (p *Process) openRoutes() error {
 	var vips []netip.Addr
 	for _, g := range p.config.VIP.All() {
@@ -36,14 +37,15 @@ func (p *Process) openRoutes() error {
 	return nil
 }
 
-// proxyUsers recognizes who may run nginx: the package's user, or ours in managed mode. Started by root, nginx chooses a user itself.
+// proxyUsers returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this process's
+// user in managed mode. If this process is root, any ID is possible, because nginx then chooses its own user.
 func proxyUsers() func(uid int) bool {
 	self := os.Geteuid()
 	proxy, found := users.Find("", users.Proxy)
 	return func(uid int) bool { return self == 0 || uid == self || found && uid == proxy.UID }
 }
 
-// edgeHosts are the addresses to which gossip and heartbeats go.
+// edgeHosts returns the addresses of the gateway hosts, both discovered and configured.
 func (p *Process) edgeHosts() []netip.Addr {
 	if p.gossip == nil {
 		return nil
@@ -62,6 +64,7 @@ func (p *Process) edgeHosts() []netip.Addr {
 	return list
 }
 
+// reportNetworkFault lowers this host's health if it cannot reach most nodes, so that its virtual IPs (VIPs) move. "" clears the fault.
 func (p *Process) lowerPriority(ctx context.Context, why string) {
 	if p.speaker != nil {
 		p.grader.setNetwork(ctx, why)
@@ -80,8 +83,8 @@ func (p *Process) countRoutes() vipclient.Routes {
 	return count
 }
 
-// RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps
-// ErrRunning while the process runs. The text says what it did.
+// RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from disk, and returns a summary.
+// It fails with ErrRunning if the VIP process is running.
 func RemoveAll(c config.Config) (string, error) {
 	p := vipclient.PathsOf(c)
 	lock, err := claim(p)
@@ -90,7 +93,7 @@ func RemoveAll(c config.Config) (string, error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
-	// Addresses go first: without its rules, a service address would expose all ports of the host.
+	// Remove the addresses first, because a service address without its rules would expose all ports of the host.
 	if err := removeAddresses(p); err != nil {
 		return "", fmt.Errorf("remove the addresses: %w", err)
 	}

@@ -8,8 +8,10 @@ import (
 	"headgate/group/gossip"
 )
 
-// configuredSecrets reads gossip.keyFile. If that file is damaged, but an earlier run has left a keyring, the result is empty and the
-// status reports the file. Gossip then uses the keyring, so that the host does not lose its addresses at the next reboot.
+// configuredSecrets reads the group's shared secrets from gossip.keyFile.
+//
+// If that file is unusable but an earlier run has stored a keyring, it returns no secrets and no error, and adds a fault to the status.
+// Gossip then uses the stored keyring, so that a damaged file does not cost the host its virtual IPs at the next reboot.
 func (p *Process) configuredSecrets() ([]gossip.Secret, error) {
 	secrets, err := gossip.ReadSecretFile(p.config.Gossip.KeyFile)
 	if err == nil {

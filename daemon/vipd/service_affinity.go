@@ -14,7 +14,8 @@ import (
 	"headgate/vip/nat"
 )
 
-// Bindings implements flowsync.Edge. A port of all addresses has one list, which the owner of the first VIP sends.
+// Bindings returns the session affinity entries (client IP to pod) of the addresses that this host serves.
+// conntracksync copies them to the other hosts, so that clients keep their pods after a failover.
 func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 	v := s.served.Load()
 	for key, service := range v.services {
@@ -23,6 +24,7 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 		}
 		ip := key.Address.Addr()
 		protocol := uint8(unix.IPPROTO_TCP)
+		// A wildcard port has a single list of entries. It is sent by the owner of the first virtual IP of its family.
 		if at := slices.IndexFunc(v.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
 			ip = v.network.VIPs[at]
 		}
@@ -44,7 +46,7 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 	return all, failed
 }
 
-// Bind implements flowsync.Edge.
+// Bind stores the session affinity entries that another host has sent.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
 	v := s.served.Load()
 	lists := map[*forward.Service][]nat.Rebinding{}
@@ -68,7 +70,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
 	return failed
 }
 
-// rebind holds the lock, so that no client is bound to a pod that a concurrent change has just removed.
+// rebind writes entries to the kernel. It holds the lock, so that no client is bound to a pod that is being removed concurrently.
 func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

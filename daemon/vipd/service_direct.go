@@ -16,6 +16,8 @@ import (
 	"headgate/vip/speaker"
 )
 
+// openDirect sets up direct server return (DSR), in which this host passes packets unchanged to a Kubernetes node, and the node
+// responds directly to the client.
 func (s *services) openDirect() {
 	p := s.p
 	s.copyable = map[bool]error{}
@@ -37,6 +39,7 @@ func (s *services) openDirect() {
 	}
 }
 
+// othersMetadata returns the gossip metadata of the other gateway hosts, by name.
 func (p *Process) othersMetadata() map[string]string {
 	all := map[string]string{}
 	if p.gossip != nil {
@@ -48,6 +51,7 @@ func (p *Process) othersMetadata() map[string]string {
 	return all
 }
 
+// probeLink finds out by ARP or NDP whether a device on the link has the address.
 func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
 	if p.wire == nil {
 		return nil, false, errors.New("this process shares no addresses")
@@ -55,7 +59,7 @@ func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (ne
 	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
 }
 
-// inheritDirect goes on with the connections of direct return that the kernel has.
+// inheritDirect takes over the DSR ports that a previous process has left in the kernel, so that their connections continue.
 func (s *services) inheritDirect() {
 	ports, err := s.rules.DirectPorts()
 	if err != nil {
@@ -64,6 +68,7 @@ func (s *services) inheritDirect() {
 	s.direct.Inherit(ports)
 }
 
+// reapply applies the desired services again, after the conditions for DSR have changed.
 func (s *services) reapply(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +77,7 @@ func (s *services) reapply(ctx context.Context) {
 	}
 }
 
-// adaptDirect needs the lock.
+// adaptDirect decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) adaptDirect(v *served) {
 	v.admitted = maps.Clone(v.services)
 	s.rules.Pin(s.direct.Adapt(v.services, func(service *forward.Service) dsr.Place {
@@ -80,7 +85,7 @@ func (s *services) adaptDirect(v *served) {
 	}))
 }
 
-// directObstacle says why this host cannot hand the packets of a service to its nodes.
+// directObstacle returns the reason why this host cannot use DSR for a service, or "".
 func (s *services) directObstacle(v *served, service *forward.Service) string {
 	address := service.Address.Addr()
 	if _, tried := s.copyable[address.Is4()]; !tried {
@@ -107,10 +112,11 @@ func (s *services) directObstacle(v *served, service *forward.Service) string {
 	return ""
 }
 
-// Verdicts implements forwarding.Kernel.
+// Verdicts implements forwarding.Kernel. It reports for each port whether all hosts can use DSR.
 func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.direct.Verdicts() }
 
-// countDirect adds the connections with direct return. A host that has given an address away still has entries for them.
+// countDirect adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the kernel
+// still has entries for them.
 func (s *services) countDirect(v *served, all map[forward.Key]forward.Figures) error {
 	for key, service := range v.services {
 		if service.Direct == nil {

@@ -9,25 +9,26 @@ import (
 )
 
 const (
-	// manyDrops are more than one client causes with one attempt.
+	// minSuspiciousDrops is the number of consecutive drops that suggests a firewall. A single connection attempt causes fewer.
 	manyDrops = 8
-	// chainsCheck is how often the rules of the firewalls are read while they drop all connections.
+	// firewallCheckInterval is how often the host's firewall rules are read while the drops continue.
 	chainsCheck = 5 * time.Second
 )
 
-// counters is the last reading of the kernel's counters. It is never changed once it is made.
+// counters is an immutable reading of the kernel's counters for forwarded ports. It is used to detect a host firewall that drops
+// forwarded connections.
 type counters struct {
 	totals nat.Totals
 	drops  []nat.Drops
-	// firewalled are those of the drops that a forward chain without a rule for the services explains. The others may be bans of single
-	// clients. Neither moves an address, because any client can cause them.
+	// firewalled holds the drops that are explained by a forward chain without a rule for the services. Other drops may be bans of
+	// individual clients. Drops never cause a failover, because any client could provoke them.
 	firewalled []nat.Drops
 
-	closed     firewall.Chains
+	closed     firewall.Chains // the forward chains that block the services
 	closedRead time.Time
 }
 
-// count needs the lock.
+// readCounters updates s.counters. The caller must hold s.mu.
 func (s *services) count() {
 	if s.rules == nil {
 		return
@@ -39,7 +40,7 @@ func (s *services) count() {
 		if d.InARow < manyDrops {
 			continue
 		}
-		if next.closedRead.IsZero() { // the chains are remembered only while the drops go on
+		if next.closedRead.IsZero() { // Reuse the cached chains, but only while the drops continue.
 			next.closed = old.closed
 			next.closedRead = old.closedRead
 		}
@@ -55,7 +56,7 @@ func (s *services) count() {
 	s.counters.Store(next)
 }
 
-// dropsNow does not wait for the next check.
+// readDrops reads the counters immediately, and returns the drops.
 func (s *services) dropsNow() []nat.Drops {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,9 +16,10 @@ import (
 	"headgate/vip/speaker"
 )
 
-// followFlows deletes the flows that a change has outdated, and starts the copier with the first service that the kernel forwards.
+// maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
+// stale flows. Once the kernel forwards any service, it also starts the copier, which replicates flows to the other hosts.
 func (s *services) followFlows(ctx context.Context) error {
-	const gap = 100 * time.Millisecond // each round may list all connections
+	const gap = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	start := sync.OnceFunc(func() { copying.Go(func() { s.copyFlows(ctx) }) })
@@ -45,6 +46,7 @@ func (s *services) followFlows(ctx context.Context) error {
 	}
 }
 
+// copyFlows runs the copier, and restarts it after an error.
 func (s *services) copyFlows(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.copyError.Store("")
@@ -68,27 +70,31 @@ func (s *services) deleteFlows() error {
 		if !s.served.Load().outdates(f) {
 			return false
 		}
-		s.mu.Lock() // the flow may belong to a change that is just being applied
+		// Check again under the lock, because the flow may belong to a change that is being applied right now.
+		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.served.Load().outdates(f)
 	})
 }
 
-// outdates reports whether a flow has to start over. Established TCP connections stay with their pod while their service exists.
+// isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
+// An established TCP connection stays with its pod as long as its service exists.
 func (v *served) outdates(f conntrack.Flow) bool {
 	s := v.serviceOf(f)
 	switch {
 	case v.err != nil:
 		return false
-	case !f.Marked: // it began before its service, and would bypass it for as long as the client sends
+	case !f.Marked:
+		// headgate's rules did not create this flow. A UDP flow that is older than its service would bypass the service for as long as the
+		// client keeps sending.
 		return s != nil && !s.Local && f.Protocol == unix.IPPROTO_UDP && f.Peer == f.Service && v.own[f.Service.Addr()] && !v.own[f.Client.Addr()]
-	case s == nil:
+	case s == nil: // The service has been removed.
 		return v.own[f.Service.Addr()] || f.Movable()
 	}
 	return (f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent) && !s.KeepsFlowsTo(f.Peer)
 }
 
-// mayOutdate reports whether the change from old can have outdated a flow.
+// mayHaveStaleFlows reports whether the change from the old state can have made any flow stale.
 func (v *served) mayOutdate(old *served) bool {
 	for key, before := range old.services {
 		s := v.services[key]
@@ -104,6 +110,7 @@ func losesAddresses(before, next *forward.Service) bool {
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.Has(p.Address) })
 }
 
+// serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.
 func (v *served) serviceOf(f conntrack.Flow) *forward.Service {
 	key := forward.Key{Address: f.Service, Transport: model.TCP}
 	all := netip.IPv6Unspecified()
@@ -129,7 +136,7 @@ func (v *served) inKernel() (n int) {
 	return n
 }
 
-// Members implements flowsync.Edge.
+// Members returns the other live hosts, for the copier.
 func (s *services) Members() map[string]netip.Addr {
 	alive := map[string]netip.Addr{}
 	for _, m := range s.p.speaker.Status().Members {
@@ -140,12 +147,12 @@ func (s *services) Members() map[string]netip.Addr {
 	return alive
 }
 
-// Addresses implements flowsync.Edge.
+// Addresses returns all shared addresses, for the copier.
 func (s *services) Addresses() []netip.Addr { return slices.Collect(maps.Keys(s.served.Load().vipOf)) }
 
-// Owner implements flowsync.Edge.
+// Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
 func (s *services) Owner(a netip.Addr) (host string, carried bool) {
-	const afterMove = 2 * time.Second // until all neighbours have heard of the new owner
+	const afterMove = 2 * time.Second // time for the neighbours to learn of the new owner
 	name := s.served.Load().vipOf[a]
 	if name == "" {
 		return "", false
@@ -160,5 +167,5 @@ func (s *services) Owner(a netip.Addr) (host string, carried bool) {
 	return "", false
 }
 
-// Keys implements flowsync.Edge.
+// Keys returns the keys that protect the copier's connections.
 func (s *services) Keys() [][]byte { return s.p.keys.labelled("flows") }

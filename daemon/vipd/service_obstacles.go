@@ -12,15 +12,17 @@ import (
 	"headgate/vip/nat"
 )
 
-// impeded lists the valid services that a setting of this host blocks. It is never changed once it is made.
+// blockedServices lists the TCP and UDP services that are valid, but cannot work because of a setting of this host (an "obstacle").
+// It is immutable.
 type impeded struct {
 	obstacles []nat.Obstacle
-	services  map[forward.Key]nat.Obstacle // those that have an address of their own
-	// vips are those that other hosts should own, if they can serve them better.
+	services  map[forward.Key]nat.Obstacle // without services on a wildcard address
+	// vips names the affected virtual IPs, which should move to a host that can serve them.
 	vips []string
 }
 
-// findImpeded counts all services of the kernel as blocked if it has refused them.
+// findBlockedServices checks each forwarded service for obstacles. applyErr is the kernel's error from installing the rules.
+// If it is set, the VIPs of all forwarded services are affected.
 func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 	found := &impeded{services: map[forward.Key]nat.Obstacle{}}
 	vips := map[string]bool{}
@@ -45,8 +47,9 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 			}
 		}
 	}
+	// With BGP, the hosts may be in different subnets. An ARP address outside this host's subnets should go to a host in its subnet.
 	for _, a := range v.offLink {
-		if v.plan.ReplacesARP() { // the hosts may be in different subnets, and ARP is heard only in that of the address
+		if v.plan.ReplacesARP() {
 			vips[v.vipOf[a]] = true
 		}
 	}
@@ -55,7 +58,7 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 	return found
 }
 
-// checkObstacles tells the speaker which addresses this host cannot serve.
+// checkObstacles updates the blocked services, and tells the VIP state machine (the speaker) which VIPs this host cannot serve.
 func (s *services) checkObstacles(ctx context.Context, v *served, refusal error) {
 	var exits []string
 	for _, route := range s.site.Defaults {

@@ -15,7 +15,7 @@ import (
 	"headgate/vip/nat"
 )
 
-// removeAddresses removes the shared addresses, also those that are kept for open connections.
+// removeAddresses removes all virtual IPs from the kernel, including those that were only kept to drain open connections.
 func removeAddresses(p vipclient.Paths) error {
 	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil // no VIP process has run since the boot
@@ -28,11 +28,12 @@ func removeAddresses(p vipclient.Paths) error {
 	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear(), drain.RemoveTunnel())
 }
 
-// removeServices removes the rules, settings, flows and the file of the services.
+// removeServices undoes the forwarding of TCP and UDP ports: it removes the nftables rules and the tracked connections, restores the
+// kernel settings, and deletes the state files.
 func removeServices(p vipclient.Paths) error {
 	_, stored := os.Stat(p.Services)
 	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
-		return nil // there have been none
+		return nil // Neither state file exists, so no service has been set up.
 	}
 	links, err := net.Interfaces()
 	if err != nil {

@@ -10,7 +10,9 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// resetConnections ends the TCP connections that the kernel forwards to endpoints which are gone, and whose node is dead.
+// resetConnections ends the forwarded TCP connections to abandoned endpoints: removed pods on a dead node. Such a node cannot close
+// them, so the clients would hang. It deletes each connection's tracking entry, and then prompts the client to send a packet, so that
+// the client gets a reset.
 func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	if s.served.Load().inKernel() == 0 {
 		return
@@ -40,7 +42,8 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	}
 }
 
-// forwardsHere is false for the copy of another host's connection. Only that host's own probes may end it.
+// forwardsHere reports whether this host forwards the connection. It is false for an entry that was replicated from another host.
+// Only that host may decide, from its own probes, that the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
 	_, carried := s.Owner(f.Service.Addr())
 	return carried || s.served.Load().vipOf[f.Service.Addr()] == ""

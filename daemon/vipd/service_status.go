@@ -17,7 +17,8 @@ import (
 
 const seeDoctor = ": see 'headgate doctor'"
 
-// status is nil without services. group is the status of the VIPs and the other hosts.
+// status returns the state and the problems of the forwarded TCP and UDP services, or nil if there are no services.
+// group is the status of the virtual IPs and of the other hosts.
 func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s == nil || s.served.Load().desired.Empty() {
 		return nil
@@ -35,7 +36,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Unserved = append(status.Unserved, text)
 	}
 	ofHost := *v
-	ofHost.faults = nil // those of single services
+	ofHost.faults = nil // Exclude the problems of individual services.
 	status.Unserved = ofHost.problems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, v.serviceProblems())
@@ -46,6 +47,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	for _, o := range status.Obstacles {
 		unserved(health.ForwardingBlocked, o.Message)
 	}
+	// An address is "occupied" if another device on the network answers for it.
 	occupied := group.OccupiedAddresses()
 	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
 		unserved(health.ForwardingFailed, group.OccupiedText(hardware, occupied[hardware]...))
@@ -70,7 +72,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	return status
 }
 
-// serviceProblems lists the problems of single services, without those of the host and of whole addresses.
+// serviceProblems lists the problems of individual services. It omits problems that affect the whole host or a whole address.
 func (v *served) serviceProblems() []string {
 	ofServices := *v
 	ofServices.err = nil
@@ -80,7 +82,7 @@ func (v *served) serviceProblems() []string {
 	return ofServices.problems()
 }
 
-// Figures implements forwarding.Kernel.
+// Figures implements forwarding.Kernel. It returns the traffic counters and the error of each service.
 func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	v := s.served.Load()
 	all := map[forward.Key]forward.Figures{}
@@ -110,7 +112,7 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	return all, nil
 }
 
-// blockedHere is the obstacle of a service, unless another host serves it.
+// blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
 func (s *services) blockedHere(v *served, key forward.Key) error {
 	o, blocked := s.impeded.Load().services[key]
 	for _, d := range s.counters.Load().firewalled {
@@ -128,7 +130,7 @@ func (s *services) blockedHere(v *served, key forward.Key) error {
 	return errors.New(o.Message + seeDoctor)
 }
 
-// countActive leaves out the copies of other hosts' flows.
+// countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.
 func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) error {
 	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
@@ -139,10 +141,15 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 		service := v.serviceOf(flow)
 		shared := v.vipOf[flow.Service.Addr()] != ""
 		owner, _ := s.Owner(flow.Service.Addr())
+		// If all hosts announce the address, the NAT source port shows which host has the connection.
 		if s.spread(flow.Service.Addr()) {
 			owner = s.p.rehash.home(flow.Source.Port())
 		}
-		if service == nil || !flow.Open() || shared && owner != s.p.host && (flow.Movable() || !v.modes[flow.Service.Addr()].BGP()) {
+		if service == nil || !flow.Open() {
+			return
+		}
+		isReplica := shared && owner != s.p.host && (flow.Movable() || !v.modes[flow.Service.Addr()].BGP())
+		if isReplica {
 			return
 		}
 		f := all[service.Key]
