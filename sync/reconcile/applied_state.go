@@ -13,26 +13,27 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Moment is a copy of the loop's applied and desired state.
+// StateSnapshot is a copy of the control loop's view: the state that nginx has (applied), and the state that it should have (desired).
 type Moment struct {
-	// Applied is what was seen of the proxy; its configuration has no text.
+	// Applied is the last observed state of nginx. It omits the text of nginx.conf and all secrets.
 	Applied plan.Applied
-	// State is the desired state of the last build; empty before the first. Its bodies hold secrets, and must not be changed.
+	// State is the desired state from the last build, or empty before the first build. It contains secrets. Do not modify it.
 	State luastate.State
-	// Identities are those that the applied configuration names, with their secrets.
+	// Identities are the TLS settings for backends that the applied nginx.conf uses, including their private keys.
 	Identities []*model.Identity
-	// Problems are those of the last build.
+	// Problems are the errors and warnings of the last build.
 	Problems []problem.Problem
-	// Resolutions are the addresses of external names.
+	// Resolutions are the DNS results for Services of type ExternalName.
 	Resolutions []*snapshot.Resolution
-	// Verdicts are those of the active health checks.
+	// Verdicts are the results of the active health checks.
 	Verdicts []snapshot.Verdict
 }
 
-// ErrBusy reports that the loop did not answer in time.
+// ErrBusy means that the loop did not respond in time.
 var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask again")
 
-// Moment asks Run's goroutine, which answers between two passes. The error is ErrBusy when ctx ends before.
+// Moment returns the loop's state at this moment. Run's goroutine makes the copy between two reconciliation passes.
+// If ctx ends first, the error is ErrBusy.
 func (l *Loop) Moment(ctx context.Context) (Moment, error) {
 	answer := make(chan Moment, 1) // buffered, so that the loop never waits for the caller
 	select {
@@ -45,12 +46,12 @@ func (l *Loop) Moment(ctx context.Context) (Moment, error) {
 
 func (l *Loop) moment() Moment {
 	m := Moment{Applied: l.applied, Identities: l.applied.Config.Identities}
-	// The caller only compares, and needs no secrets.
+	// Callers use Applied only for comparisons, so remove its secrets.
 	m.Applied.State = luastate.State{}
 	m.Applied.Config.Text = nil
 	m.Applied.Config.Files = nil
 	m.Applied.Config.Identities = nil
-	m.Applied.Config.HostTLS.Servers = nil // large, and the hosts name them by hash
+	m.Applied.Config.HostTLS.Servers = nil // large, and comparisons need only their hashes
 	m.Applied.Pointers = maps.Clone(l.applied.Pointers)
 	m.Applied.Bodies = maps.Clone(l.applied.Bodies)
 	if l.result != nil {

@@ -8,8 +8,9 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 )
 
-// CatchUp has Run's goroutine look at the proxy and apply the newest snapshot now. It returns the status after that, and what
-// the pass had to leave for later; "" if nothing. A pass that has failed keeps its back-off. The error is ErrBusy when ctx ends first.
+// CatchUp runs a reconciliation pass now, which applies the newest Kubernetes objects to nginx, and returns the status afterwards.
+// pending describes any work that the pass had to postpone, or is empty. If the previous pass failed, CatchUp respects the retry
+// backoff and runs no pass. If ctx ends first, the error is ErrBusy.
 func (l *Loop) CatchUp(ctx context.Context) (s Status, pending string, err error) {
 	answer := make(chan caughtUp, 1) // buffered, so that the loop never waits for the caller
 	select {
@@ -29,6 +30,7 @@ type caughtUp struct {
 	pending string
 }
 
+// catchUp is the part of CatchUp that runs on Run's goroutine.
 func (l *Loop) catchUp(ctx context.Context) caughtUp {
 	l.observe(ctx)
 	if l.now.Err == nil {
@@ -38,10 +40,10 @@ func (l *Loop) catchUp(ctx context.Context) caughtUp {
 	return caughtUp{l.Status(), l.pending()}
 }
 
-// pending names what a pass without an error has not applied.
+// describePendingWork says what a successful pass is still waiting for, or returns "".
 func (l *Loop) pending() string {
 	switch {
-	case l.now.Err != nil || !l.now.Synced: // Status has both
+	case l.now.Err != nil || !l.now.Synced: // Status already reports errors and an incomplete source
 		return ""
 	case l.search != nil:
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"

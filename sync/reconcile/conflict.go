@@ -6,24 +6,24 @@ import (
 	"headgate/internal/retry"
 )
 
-// The back-off from another daemon that pushes to the same proxy.
+// These constants control the backoff when a second daemon sends state updates (pushes) to the same nginx.
 const (
 	firstConflictWait = time.Second
 	lastConflictWait  = 5 * time.Minute
-	// conflictMemory is the time without a conflict after which the back-off starts from the beginning.
+	// conflictResetTime is the time without a conflict after which the backoff starts over.
 	conflictMemory = 15 * time.Minute
 )
 
 // daemonConflict keeps two daemons from overwriting each other's pushes without end. A daemon that finds a push of the other one backs off
 // exponentially. The zero value has seen no conflict.
 type daemonConflict struct {
-	name     string // the other pusher; "" while there is none
+	name     string // ID of the other daemon; "" if there is no conflict
 	wait     time.Duration
 	seen     time.Time
 	resumeAt time.Time
 }
 
-// notePush notes a push of the other daemon, or an attempt.
+// notePush records that the other daemon has pushed, and starts or extends the backoff.
 func (r *daemonConflict) notePush(name string, now time.Time) {
 	if now.Sub(r.seen) > conflictMemory {
 		r.wait = 0
@@ -47,8 +47,8 @@ func (r *daemonConflict) blocked(name string, now time.Time) {
 	r.resumeAt = now.Add(firstConflictWait)
 }
 
-// until is the end of the back-off; in the past if there is none.
+// until returns the end of the backoff. The time is in the past if no backoff is active.
 func (r *daemonConflict) until() time.Time { return r.resumeAt }
 
-// settled notes a successful pass, which ends the conflict.
+// markResolved ends the conflict after this daemon has applied its state successfully.
 func (r *daemonConflict) settled() { r.name = "" }

@@ -6,17 +6,16 @@ import (
 	"headgate/internal/retry"
 )
 
-// debouncer decides when changes cause a pass. The first change after a quiet time does so at once. Changes within window of a pass, or of
-// each other, are collected for at most maxDelay.
+// debouncer batches changes into reconciliation passes. A change that arrives at least `window` after the last pass triggers a pass
+// immediately. Otherwise the pass waits until there has been no change for `window`, but at most for maxDelay.
 type debouncer struct {
 	window, maxDelay time.Duration
 
 	lastPass     time.Time
-	firstPending time.Time // zero: nothing pending
+	firstPending time.Time // time of the oldest pending change; zero if there is none
 	lastPending  time.Time
 }
 
-// change notes a change.
 func (d *debouncer) change(now time.Time) {
 	if d.firstPending.IsZero() {
 		d.firstPending = now
@@ -24,7 +23,7 @@ func (d *debouncer) change(now time.Time) {
 	d.lastPending = now
 }
 
-// due is the time of the pass for the pending changes; zero if there are none.
+// due returns when the next pass should run, or the zero time if no change is pending.
 func (d *debouncer) due() time.Time {
 	switch {
 	case d.firstPending.IsZero():
@@ -40,33 +39,33 @@ func (d *debouncer) due() time.Time {
 	return quiet
 }
 
-// passed notes that a pass has begun, which covers all pending changes, or has ended, which starts the window.
+// notePass clears the pending changes and restarts the window. The loop calls it at the start and at the end of each pass.
 func (d *debouncer) passed(now time.Time) {
 	d.lastPass = now
 	d.firstPending = time.Time{}
 	d.lastPending = time.Time{}
 }
 
-// The back-off after failures of the API server, nginx or the kernel.
+// These are the bounds of the retry delay after failures of the API server, nginx or the kernel.
 const (
 	firstRetry = 100 * time.Millisecond
 	lastRetry  = 10 * time.Second
 )
 
-// backOff says when to try again. The zero value is ready.
+// retrySchedule holds the time of the next retry, with exponential backoff. The zero value has no retry scheduled.
 type backOff struct {
 	wait time.Duration
 	at   time.Time
 }
 
-// fail notes a failure and returns how long to wait.
+// noteFailure schedules a retry with a longer delay, and returns that delay.
 func (b *backOff) fail(now time.Time) time.Duration {
 	b.wait = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(b.wait)
 	b.at = now.Add(b.wait)
 	return b.wait
 }
 
-// soon asks for another try without counting a failure.
+// scheduleAfter schedules a retry without increasing the backoff.
 func (b *backOff) soon(now time.Time, wait time.Duration) { b.at = now.Add(wait) }
 
 // clear cancels the pending retry. reset forgets the failures.

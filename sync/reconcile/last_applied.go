@@ -6,10 +6,11 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// LastApplied renders the last applied configuration again for this binary and host, so that a proxy can serve the state log before a daemon
-// runs. It uses Layout, Settings, Listeners, Ports and AppliedFile of cfg. If nothing was applied yet, ok is false, and the configuration has
-// no public listeners.
+// LastApplied recreates the nginx.conf that the daemon applied last, adapted to the installed version and this host.
+// With it, nginx can serve its stored routes at boot before the daemon runs. Only Layout, Settings, Listeners, Ports and AppliedFile
+// of cfg are used. If nothing was ever applied, found is false and the result has no public listeners.
 func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
+	// This Loop never runs. It only provides the rendering methods.
 	l := &Loop{cfg: cfg, rejected: map[string]bool{}}
 	if l.storedConfig, err = readStoredConfig(cfg.AppliedFile); err != nil {
 		return nginxproc.Conf{}, false, err

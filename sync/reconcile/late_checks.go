@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// withLateChecks adds a warning for each checked Service of a namespace that needs more health checks than its share.
+// withLateCheckWarnings adds warnings about delayed health checks to a build result. Each namespace gets a share of the concurrent
+// health checks. If it needs more, each of its health-checked Services gets a warning.
 func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if l.cfg.Checker == nil {
 		return r
@@ -21,6 +22,7 @@ func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.
 	}
 	late := map[snapshot.Key]bool{}
 	for check := range r.Checks.All() {
+		// An upstream's ID has the form "namespace/service/port".
 		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
 		name, _, _ := strings.Cut(rest, "/")
 		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayed, namespace)

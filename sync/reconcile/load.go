@@ -15,8 +15,12 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// failedLoad keeps a configuration that did not come up from being tried over and over: each try
-// makes nginx start workers again, and that closes every client's idle connection.
+// This file renders nginx.conf and reloads nginx. Routes and endpoints need no reload: they are "pushed" into nginx's shared memory,
+// the shared dict. But each profile, a combination of buffer, protocol and TLS settings, needs a location in nginx.conf.
+// The ID of an nginx.conf is called its generation.
+//
+// reloadBackoff delays retries of a configuration that nginx failed to run. Each attempt restarts the workers, which closes all idle
+// client connections.
 type failedLoad struct {
 	generation string
 	err        error
@@ -27,7 +31,7 @@ type failedLoad struct {
 const (
 	firstReloadWait = time.Second
 	lastReloadWait  = 5 * time.Minute
-	// takenWait applies while an address is taken. It is short, because such an attempt starts no worker.
+	// portConflictWait caps the delay while another process occupies a port. Such an attempt is harmless, because it starts no workers.
 	takenWait = 5 * time.Second
 )
 
@@ -52,7 +56,7 @@ func (f *failedLoad) recentError(generation string) error {
 	return f.err
 }
 
-// render writes nginx.conf for m with a dict of size bytes.
+// render renders nginx.conf for m, with a shared dict of the given size and the additional profiles in keep.
 func (l *Loop) render(m *model.Model, size int64, keep []model.Profile) (nginxconf.Config, error) {
 	return renderFor(m, size, l.layout(keep))
 }
@@ -67,21 +71,22 @@ func withStateBytes(m *model.Model, size int64) *model.Model {
 	return &sized
 }
 
-// layout is how nginx.conf is rendered with these profiles beside those of the model.
+// layout returns the rendering options. The old routes stay active between a reload and the next push, so the new nginx.conf must keep
+// the profiles and features that they use.
 func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout := l.cfg.Layout
 	layout.KeepProfiles = keep
 	kept := l.keptParts()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
-	// Before the first push, the proxy serves its old state or that of the state log.
+	// Until this daemon's first push, nginx serves a previous daemon's state, which needs the features in storedConfig.
 	layout.KeepLogPhase = l.served == nil && l.storedConfig.LogPhase
 	layout.KeepLimited = l.served == nil && l.storedConfig.Limited
 	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
 	return layout
 }
 
-// keptProfiles are those of the state that the proxy serves until the push that follows a reload.
+// keptProfiles returns the profiles that the currently served routes use, except for profiles that nginx has rejected.
 func (l *Loop) keptProfiles() []model.Profile {
 	keep := l.served
 	if keep == nil {
@@ -92,13 +97,13 @@ func (l *Loop) keptProfiles() []model.Profile {
 	})
 }
 
-// parts are the objects that profiles refer to.
+// profileDeps are the objects that profiles refer to: TLS identities for backends, and FastCGI settings.
 type parts struct {
 	identities []*model.Identity
 	fastcgi    []*model.FastCGI
 }
 
-// keptParts are the objects that the kept profiles refer to.
+// keptDeps returns the objects that keptProfiles refer to.
 func (l *Loop) keptParts() parts {
 	if l.served == nil {
 		return l.storedConfig.parts()
@@ -106,26 +111,27 @@ func (l *Loop) keptParts() parts {
 	return l.parts
 }
 
-// startFromLog starts a proxy for the state log. No source is complete yet, so it renders the stored configuration again for this binary and
-// host.
+// startFromLog starts nginx with the routes that are stored in the state log, before the Kubernetes objects have been read.
+// It renders the last applied configuration again, for the installed version and this host.
 func (l *Loop) startFromLog(ctx context.Context) error {
 	listeners, _ := l.rememberedListeners()
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
 	if l.storedConfig.Generation != "" {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
-	// A grown dict lasts only as long as its proxy. A new one has the configured size, or what its state needs.
+	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
 	pointers, bodies := l.cfg.StateLog.Held()
 	size := plan.HeldBytes(pointers, bodies, m.Settings.StateMemoryBytes)
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: size})
 }
 
-// reload has nginx run the configuration of m. If nginx refuses it, the faulty profiles are searched for. While the proxy takes pushes, the
-// search runs in the background, and the error is errSearching unless there is another reason to reload. Otherwise it runs at once, rejects
-// them, and the error is errRebuild.
+// reload makes nginx run the configuration for m. If nginx -t rejects it, reload searches for the profiles that are at fault:
+//   - If nginx is running, the search runs in the background so that pushes can continue. reload returns errSearching, unless the
+//     reload is also needed for a reason other than new profiles.
+//   - Otherwise, the search runs immediately and rejects the faulty profiles, and reload returns errRebuild.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	if !l.configured() {
-		l.endSearch() // it was for a proxy that is gone
+		l.endSearch() // the search was started for an nginx that has since exited
 	}
 	config, err := l.render(m, p.StateBytes, l.keptProfiles())
 	if err != nil {
@@ -140,7 +146,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.load(ctx, config, m, p)
 	var refused *nginxproc.ConfError
 	if !errors.As(err, &refused) {
-		clear(l.cleared) // no profile is under suspicion any more
+		clear(l.cleared) // nginx -t has rejected nothing, so earlier search results are obsolete
 		return err
 	}
 	if l.configured() {
@@ -160,7 +166,8 @@ func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
 	l.noteReload(Reload{Time: now, Reasons: reasons, Err: err})
 }
 
-// load has nginx run a configuration. A *nginxproc.ConfError is not noted as a failure, because a search may find its cause.
+// loadConfig applies a rendered configuration and records the outcome. A *nginxproc.ConfError does not count as a failure yet, because
+// the caller may still find and remove the faulty profile.
 func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
 	started := time.Now()
 	l.beats.Add(1)
@@ -210,17 +217,17 @@ func confOf(c nginxconf.Config) nginxproc.Conf {
 	return conf
 }
 
-// The timeouts of settle. After a reload, old workers answer for about a tenth of a second.
+// These are the timeouts of awaitNewWorkers. After a reload, the old workers keep responding for about 0.1 s.
 const (
 	settleTimeout = 5 * time.Second
 	leaveTimeout  = time.Second
 	settlePeriod  = 10 * time.Millisecond
 )
 
-// settle waits until a worker answers that runs config with this binary's Lua files, so that later calls reach the new workers. If none does,
-// the next observation finds that out. The only error is the end of ctx.
+// awaitNewWorkers waits until a worker with the new configuration and Lua code responds, so that later calls reach the new workers.
+// It then waits until the old workers stop accepting connections, because they lack the profiles that the next push may need.
 //
-// It then waits until the old workers stop accepting connections, because they lack the settings and profiles that the next push may need.
+// A timeout is not an error, because the loop's next check of nginx notices the mismatch. Only a cancelled ctx is an error.
 func (l *Loop) settle(ctx context.Context, config nginxconf.Config) error {
 	answers := func(s luapush.State) bool {
 		return s.Generation == config.Generation && s.LuaBuild == l.cfg.Layout.LuaBuild
@@ -233,7 +240,7 @@ func (l *Loop) settle(ctx context.Context, config nginxconf.Config) error {
 	})
 }
 
-// await asks the proxy until an answer is as wanted, or the time is over. The only error is the end of ctx.
+// pollProxyState polls nginx until done returns true or the timeout expires. It returns an error only if ctx ends.
 func (l *Loop) await(ctx context.Context, timeout time.Duration, wanted func(luapush.State) bool) error {
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -251,7 +258,7 @@ func (l *Loop) await(ctx context.Context, timeout time.Duration, wanted func(lua
 	}
 }
 
-// takenError reports on addresses that other processes listen on, in terms of the configuration.
+// portConflictError reports addresses that other processes occupy, and names the configuration keys to change.
 type takenError struct {
 	message string
 	cause   error

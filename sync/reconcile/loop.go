@@ -1,7 +1,13 @@
-// Package reconcile is the daemon's control loop. After a change, a pass builds the newest snapshot, compares the result with the observed
-// state of the proxy, and applies the difference: a reload if one is needed, then the state log, then the push. The loop owns the applied
-// state and the revision counter. gateway/ decides what to serve, and other packages of sync/ do the I/O; this one decides order, waiting,
-// retries and what to report.
+// Package reconcile is the daemon's control loop, which keeps nginx (the proxy) in line with the Kubernetes objects.
+//
+// After each change, the loop runs a "pass". A pass builds the routing model from the newest snapshot of the objects, compares it with
+// the observed state of nginx, and applies the difference in three steps:
+//  1. It reloads nginx, if nginx.conf has changed. A typical cause is a new profile: a combination of buffer, protocol and TLS settings.
+//  2. It appends the changed routes, endpoints and certificates to the state log on disk.
+//  3. It pushes these changes into the running nginx. Each push has a number, the revision.
+//
+// The packages in gateway/ decide what to serve, and other packages in sync/ do the I/O. This package decides on order, waiting,
+// retries and reporting.
 package reconcile
 
 import (
@@ -24,42 +30,44 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Source gives the newest snapshot. complete is false until everything was read once: nothing is
-// applied before.
+// Source provides snapshots of the Kubernetes objects. complete is false until all objects have been read once.
+// The loop builds nothing before that.
 type Source interface {
 	Changed() <-chan struct{}
 	Snapshot() (s *snapshot.Snapshot, complete bool)
 }
 
-// Resolver keeps ExternalNames resolved.
+// Resolver resolves the DNS names of ExternalName Services in the background.
+// In this and the next interfaces, Want sets the items to work on, and Changed signals new results.
 type Resolver interface {
 	Changed() <-chan struct{}
 	Want(names []string)
 	Resolutions() []*snapshot.Resolution
 }
 
-// Providers keeps the keys of identity providers current; *providers.Keeper does.
+// Providers fetches and refreshes the keys of identity providers. The package idp implements it.
 type Providers interface {
 	Changed() <-chan struct{}
 	Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream])
 	Known() []*snapshot.Provider
 }
 
-// Checker runs active health checks; *health.Checker does.
+// Checker runs active health checks. The package healthcheck implements it.
 type Checker interface {
 	Changed() <-chan struct{}
 	Want(checks sorted.List[*compose.Check])
 	Verdicts() []snapshot.Verdict
-	Delayed() []string
+	Delayed() []string // the namespaces whose checks are running late
 }
 
-// Named fetches objects that a source reads only on demand, and adds them to its snapshots; *kubewatch.Source does.
+// OnDemandFetcher fetches individual Secrets or ConfigMaps and adds them to the Source's snapshots. *kubewatch.Source implements it.
 type Named interface {
-	// Want reports whether all of them have been looked up. The source's Changed signals when that may have happened.
+	// Want requests the objects, and reports whether all of them have been looked up. If not, ask again after Source.Changed signals.
 	Want([]snapshot.Key) bool
 }
 
-// Builder turns snapshots into models; *compose.Builder does.
+// Builder turns snapshots into routing models. Its other methods pass on facts about nginx and the host for the next build.
+// *compose.Builder implements it.
 type Builder interface {
 	Build(*snapshot.Snapshot, time.Time) *compose.Result
 	LearnRegexes(map[string]string)
@@ -68,21 +76,21 @@ type Builder interface {
 	ReportTakenUDP(map[netip.AddrPort]compose.TakenPort)
 }
 
-// Proxy runs nginx; *nginxproc.Proxy does.
+// Proxy starts and reloads nginx. *nginxproc.Proxy implements it.
 type Proxy interface {
 	Changed() <-chan struct{}
-	// Adopt takes over a running proxy. Resume also starts one in managed mode.
+	// Adopt takes over a running nginx. Resume does the same, but also starts nginx if the daemon manages it.
 	Adopt(context.Context) (running bool)
 	Resume(context.Context) (running bool, err error)
 	Apply(context.Context, nginxproc.Conf) error
 	Test(ctx context.Context, c nginxproc.Conf) error
-	// HandOver follows an upgrade of nginx's binary, and reports whether another master has just taken over.
+	// HandOver detects an upgrade of nginx's binary, and reports whether a new master process has just taken over.
 	HandOver(context.Context) (bool, error)
 	// DrainingLoads returns how many earlier configurations still have connections, and the limit.
 	DrainingLoads() (now, most int)
 }
 
-// Control is the proxy's control socket; *luapush.Client is.
+// Control is the client of nginx's control socket. *luapush.Client implements it.
 type Control interface {
 	Pusher() string
 	State(context.Context) (luapush.State, error)
@@ -91,7 +99,7 @@ type Control interface {
 	CheckRegexes(context.Context, []string) (map[string]string, error)
 }
 
-// StateLog keeps the pushed state on disk; *statelog.Log does.
+// StateLog keeps the pushed state on disk. *statelog.Log implements it.
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
@@ -100,15 +108,15 @@ type StateLog interface {
 	Condition() error
 }
 
-// Config is what the loop works with. Everything without a note is required.
+// Config holds the loop's dependencies and settings. A field is required unless its comment gives a default or allows nil.
 type Config struct {
 	Source     Source
 	Resolver   Resolver  // nil: ExternalNames stay unresolved
 	Providers  Providers // nil: no keys are fetched
-	Checker    Checker   // nil: all peers are assumed healthy
-	Secrets    Named     // nil: the source has them all
-	ConfigMaps Named     // likewise
-	Ways       Ways      // nil: nothing is probed
+	Checker    Checker   // nil: all endpoints are assumed healthy
+	Secrets    Named     // nil: snapshots already contain all Secrets
+	ConfigMaps Named     // nil: snapshots already contain all ConfigMaps
+	Ways       Ways      // nil: the network paths to pods are not probed
 	Recorder   Recorder  // nil: no history is kept
 	Streams    Streams   // nil: there is no stream process
 	Ports      Ports     // nil: all ports are assumed free
@@ -117,27 +125,27 @@ type Config struct {
 	Control    Control
 	StateLog   StateLog
 
-	// Layout is how nginx.conf is rendered; its KeepProfiles are set by the loop.
+	// Layout has the host-specific options for rendering nginx.conf. The loop sets Layout.KeepProfiles itself.
 	Layout nginxconf.Layout
-	// Settings and Listeners serve a start from the state log, before any build.
+	// Settings and Listeners are used to start nginx from the state log, before the first build.
 	Settings  model.Settings
 	Listeners []model.Listener
-	// AppliedFile remembers over a restart of the daemon which configuration was applied; its folder
-	// exists.
+	// AppliedFile records which nginx.conf was applied, for the next start of the daemon. Its folder must exist.
 	AppliedFile string
 
-	// Window is how long the loop waits for further changes after one that follows closely on a
-	// pass; 0 means 20 ms. MaxDelay bounds how long a change waits; 0 means 100 ms.
+	// Window and MaxDelay debounce changes that arrive shortly after a pass. The next pass waits until no change has arrived for Window
+	// (default 20 ms), but at most for MaxDelay (default 100 ms).
 	Window, MaxDelay time.Duration
-	// ObservePeriod is the time between two looks at the proxy; 0 means 1 s.
+	// ObservePeriod is the interval for polling nginx's state; 0 means 1 s.
 	ObservePeriod time.Duration
 	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	Applied func(Pass)
-	// Forward gets each build before the proxy does, and Forwarded signals that the kernel's answer asks for another. Both may be nil.
+	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it.
+	// Forwarded signals that the outcome of this requires a new build. Both may be nil.
 	Forward   func(context.Context, *compose.Result)
 	Forwarded <-chan struct{}
-	// Corrections is called in place of a build while the source is incomplete. It returns replacements for objects of the state log,
-	// by their pointers. May be nil.
+	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
+	// log, keyed by their names there. May be nil.
 	Corrections func(context.Context) map[string]*luastate.Object
 	// Adapt may be nil.
 	Adapt Adapt
@@ -145,16 +153,16 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Adapt is called at the start of each pass, for settings that come from the source. It may change what Reconfigure may, and returns
-// the snapshot to build. After an error nothing is applied.
+// Adapt is a hook that runs at the start of each pass, to apply settings that come from Kubernetes objects such as a ConfigMap.
+// It may change the same Config fields as Reconfigure, and returns the snapshot to build. If it fails, the pass applies nothing.
 type Adapt func(context.Context, *Config, *snapshot.Snapshot) (*snapshot.Snapshot, error)
 
 // Pass describes a successful pass.
 type Pass struct {
 	Result *compose.Result
-	// Objects are what Result was built from.
+	// Objects is the snapshot from which Result was built.
 	Objects *snapshot.Snapshot
-	// Revision is the one that the proxy committed.
+	// Revision is the revision that nginx has committed.
 	Revision uint64
 	// Changed signals that this pass pushed or reloaded.
 	Changed bool
@@ -170,19 +178,19 @@ const (
 
 // Fixed timeouts and periods.
 const (
-	// resolveTimeout is how long the first pass waits for ExternalNames to be resolved. Without their addresses it would remove peers that
-	// the proxy still has.
+	// resolveTimeout is how long the first pass waits for ExternalNames to be resolved. Without their addresses, the pass would remove
+	// endpoints that nginx is still using.
 	resolveTimeout = 5 * time.Second
-	// rebuildPeriod is for what changes with time alone and is not announced by a build, as after the clock was set back.
+	// rebuildPeriod forces a regular pass. It catches time-dependent changes that no build has predicted, such as after a clock change.
 	rebuildPeriod = time.Hour
-	// secretTimeout is how long a pass waits for newly referenced Secrets. Without them it would report them as missing, and their paths
-	// would answer 503.
+	// secretTimeout is how long a pass waits for newly referenced Secrets. Otherwise it would report them as missing, and the routes that
+	// need them would return 503.
 	secretTimeout = 2 * time.Second
-	// callTimeout bounds a call to the control socket, which has its own deadline for each request.
+	// callTimeout limits one operation on the control socket. Each HTTP request of the operation also has its own, shorter timeout.
 	callTimeout = time.Minute
 )
 
-// Loop is the reconciler. Run owns it; Status may be called from anywhere.
+// Loop is the reconciler. Only Run's goroutine changes its state. Status may be called from any goroutine.
 type Loop struct {
 	cfg     Config
 	log     *slog.Logger
@@ -191,35 +199,35 @@ type Loop struct {
 	asked   chan chan Moment // unbuffered, so that a caller knows whether the loop took its request
 	beats   atomic.Uint64
 	changes chan request // unbuffered, for the same reason
-	// catchUps is unbuffered, too.
+	// catchUpRequests is unbuffered, too.
 	catchUps chan chan caughtUp
 
-	// All below belongs to Run's goroutine.
-	now          Status // the next value of status
-	applied      plan.Applied
-	stale        bool            // applied must be observed before the next plan
-	served       []model.Profile // profiles that the last pushed state uses; nil before the first push
-	parts        parts           // what served refers to
-	revision     uint64          // the last one that was used
-	logged       bool            // the log holds what the proxy holds
-	result       *compose.Result
+	// Only Run's goroutine uses the fields below.
+	now          Status             // working copy that publish stores in status
+	applied      plan.Applied       // the last known state of nginx
+	stale        bool               // applied may be outdated, and must be read from nginx again
+	served       []model.Profile    // used by the last pushed state; nil before the first push
+	parts        parts              // the objects that servedProfiles refer to
+	revision     uint64             // the highest revision used so far
+	logged       bool               // the state log matches nginx's state
+	result       *compose.Result    // the result of the last build
 	composed     *snapshot.Snapshot // the snapshot of the last build
 	storedConfig storedConfig
-	rejected     map[string]bool
+	rejected     map[string]bool // names of the profiles that nginx does not accept
 	failed       failedLoad
-	search       *search // nil unless one is running
-	// cleared are the profiles that a search found to be valid, until nginx runs them.
+	search       *search // the running search for profiles that nginx rejects, or nil
+	// validProfiles names the profiles that a search has found valid, and that nginx does not run yet.
 	cleared  map[string]bool
-	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
-	waiting  time.Time // since when the first pass waits for ExternalNames or probes
+	why      error     // the known cause of nginx not responding, or nil
+	waiting  time.Time // when the first pass began to wait for DNS or probes
 	asking   struct{ secrets, configMaps asking }
 	rendered nginxconf.Cache
 	debounce debouncer
 	retry    backOff
 	conflict daemonConflict
-	pace     pace
+	pace     pace // limits how often a namespace may cause a reload
 	ports    ports
-	// wantedSecrets saves asking the source again after each changed endpoint.
+	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
 	// copyChecksUntil is zero unless workers of release 0.3 may still route requests.
 	copyChecksUntil time.Time
@@ -255,8 +263,7 @@ func defaultTo(d *time.Duration, otherwise time.Duration) {
 	}
 }
 
-// Run reconciles until ctx ends; then it returns nil. What fails is reported by Status and the log, and
-// is tried again.
+// Run reconciles until ctx ends, and then returns nil. A failed pass is logged, reported by Status, and retried.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.endSearch()
 	l.begin(ctx)
@@ -311,7 +318,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// followCertificates requests a pass when a certificate has become valid or runs out, because a host may have to switch to another one.
+// checkCertificateValidity requests a pass when a certificate becomes valid or expires, because a hostname may then need a different
+// certificate.
 func (l *Loop) followCertificates(now time.Time) {
 	if l.result == nil {
 		return
@@ -347,7 +355,7 @@ func (l *Loop) healthChanged() <-chan struct{} {
 	return l.cfg.Checker.Changed()
 }
 
-// due is when the next pass is: for a change, or for another try.
+// nextPassTime returns when the next pass is due, either for a change or as a retry.
 func (l *Loop) due() time.Time {
 	const never = 24 * time.Hour
 	t := time.Now().Add(never)

@@ -9,15 +9,16 @@ import (
 	"headgate/internal/sorted"
 )
 
-// asking tracks the wait for objects that are read on demand.
+// fetchWait tracks the loop's wait for Secrets or ConfigMaps that the source fetches only once an object references them.
 type asking struct {
-	since time.Time
-	given []snapshot.Key // no longer waited for; sorted
+	since time.Time      // when the current wait began; zero if the loop is not waiting
+	given []snapshot.Key // sorted keys that were looked up or have timed out, and so cause no further wait
 	// complete is set if the source had looked up all wanted objects when it was last asked.
 	complete bool
 }
 
-// wantedSecrets is what decides which Secrets the source reads on demand.
+// wantedSecrets holds the inputs that decide which Secrets the source fetches: the referenced Secrets, and the Secrets that it has
+// already.
 type wantedSecrets struct {
 	forPeers, forCertificates []snapshot.Key
 	present                   []*snapshot.Secret
@@ -28,18 +29,22 @@ func (w wantedSecrets) same(other wantedSecrets) bool {
 		sorted.SameSlice(w.present, other.present)
 }
 
-// waitForNamed holds a pass back for Secrets and ConfigMaps that are named for the first time.
+// mustWaitForFetches requests the Secrets and ConfigMaps that a build references. It reports whether applying the build must be
+// postponed, because a newly referenced object has not been looked up yet.
 func (l *Loop) waitForNamed(r *compose.Result, s *snapshot.Snapshot) bool {
 	secrets := false
 	wanted := wantedSecrets{r.PeerSecrets, r.CertificateSecrets, s.Secrets}
 	if !l.asking.secrets.complete || !wanted.same(l.wantedSecrets) {
 		l.wantedSecrets = wanted
-		// Certificates come last: where too many Secrets are named, those that are not issued yet must not crowd out passwords.
+		// The source fetches only a limited number of Secrets. List the certificates last, so that certificates that are not issued yet
+		// cannot crowd out passwords.
 		secrets = l.waitFor(l.cfg.Secrets, &l.asking.secrets, slices.Concat(r.PeerSecrets, r.CertificateSecrets))
 	}
 	return l.waitFor(l.cfg.ConfigMaps, &l.asking.configMaps, r.ConfigMaps) || secrets
 }
 
+// mustWaitFor requests the wanted objects. If the loop has to wait for them, it schedules a retry and returns true.
+// The wait ends after secretTimeout at the latest.
 func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 	a.complete = source == nil || source.Want(wanted)
 	if source == nil {
@@ -54,10 +59,10 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 		waited := !a.since.IsZero()
 		a.since = time.Time{}
 		if a.complete {
-			a.given = wanted // each has been looked up once
+			a.given = wanted
 		}
 		if waited {
-			l.retry.soon(time.Now(), 0) // this pass's snapshot may not have them yet
+			l.retry.soon(time.Now(), 0) // build again at once, because the current snapshot may predate the fetch
 		}
 		return waited
 	}

@@ -12,7 +12,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// observe asks the proxy for its state, and schedules a pass if that differs from the applied one.
+// observe polls the state of nginx (the proxy). It schedules a reconciliation pass if that state is not the state that the loop has
+// applied, for example because nginx was restarted.
 func (l *Loop) observe(ctx context.Context) {
 	l.handOver(ctx)
 	s, err := l.state(ctx)
@@ -20,7 +21,7 @@ func (l *Loop) observe(ctx context.Context) {
 		return
 	}
 	if errors.Is(err, luapush.ErrFull) {
-		return // it still serves what was applied
+		return // nginx has no free connection, but it is alive and has kept its state
 	}
 	if err != nil {
 		if !l.stale && l.now.Synced {
@@ -40,7 +41,8 @@ func (l *Loop) observe(ctx context.Context) {
 	l.debounce.change(time.Now())
 }
 
-// handOver ensures that only one master has workers before a push. Two masters have two dicts, and a request could meet either.
+// handOver completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own shared
+// memory (the shared dict), and an update (a push) would reach only one of them.
 func (l *Loop) handOver(ctx context.Context) {
 	over, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
@@ -53,7 +55,7 @@ func (l *Loop) handOver(ctx context.Context) {
 	}
 }
 
-// lost notes that the proxy does not answer, and schedules a pass, because its supervisor may have restarted it.
+// noteUnreachable marks the applied state as stale. The first time, it schedules a pass, because nginx may have been restarted.
 func (l *Loop) lost() {
 	first := !l.stale
 	l.stale = true
@@ -74,8 +76,8 @@ func (l *Loop) foreign(pusher string) bool {
 // errOtherDaemon ends a pass because another daemon pushes to the same proxy.
 var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// detectConflict reports whether another daemon has pushed since the last observation, and backs off if so. A push from before we first saw this
-// dict does not count: it is most likely our predecessor's.
+// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so.
+// A push that predates the first poll of this nginx does not count, because it most likely came from this daemon's previous run.
 func (l *Loop) detectConflict(s luapush.State) bool {
 	if s.Boot != l.applied.BootID || s.Revision == l.applied.Revision || !l.foreign(s.Pusher) {
 		return false
@@ -87,20 +89,19 @@ func (l *Loop) detectConflict(s luapush.State) bool {
 	return true
 }
 
-// backOffFrom backs off from another daemon.
 func (l *Loop) backOffFrom(pusher string) {
 	l.conflict.notePush(pusher, time.Now())
 	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.conflict.until()))
 }
 
-// state asks the proxy and notes the answer for Status.
+// fetchProxyState fetches nginx's state, and records the result for Status.
 func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	s, err := l.cfg.Control.State(ctx)
 	l.now.ProxyErr = err
 	if errors.Is(err, luapush.ErrFull) {
-		return s, err // the host stays ready, so that a load balancer in front does not pass the overload on to the others
+		return s, err // stay ready, or a load balancer in front would shift the overload to the other edge hosts
 	}
 	if err != nil && l.why != nil {
 		l.now.ProxyErr = l.why
@@ -116,12 +117,12 @@ func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 	return s, err
 }
 
-// resync sets l.applied to the proxy's actual state, or to nothing if it does not answer.
+// resync sets l.applied to nginx's actual state. If nginx is unreachable, it clears l.applied.
 func (l *Loop) resync(ctx context.Context) error {
 	s, err := l.state(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
 		l.applied = plan.Applied{MemoryRefused: l.applied.MemoryRefused}
-		l.publish() // what follows may take long
+		l.publish() // report the outage now, because restarting nginx may take a while
 		return ctx.Err()
 	}
 	if err != nil {
@@ -154,8 +155,9 @@ func (l *Loop) resync(ctx context.Context) error {
 	return nil
 }
 
-// readKeys finds out what the dict holds. It asks the proxy only if that differs from the state log, because a worker that lists
-// 100,000 keys stalls for tens of milliseconds, and holds the lock of the dict meanwhile.
+// readKeys fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash (Bodies).
+// If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker for
+// tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
 func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) error {
 	pointers, sizes := l.cfg.StateLog.Held()
 	if s.Checksum != nil && s.Revision > 0 && s.Revision == l.cfg.StateLog.Revision() && *s.Checksum == luastate.Checksum(pointers, sizes) {
@@ -179,7 +181,7 @@ func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) e
 	return nil
 }
 
-// configOf describes the configuration that the proxy reports, if it is the last applied or the stored one. Any other is unknown.
+// configOf looks up the nginx.conf that nginx runs, by its ID (the generation). The result is empty if the ID is unknown.
 func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 	switch s.Generation {
 	case "":
@@ -191,7 +193,8 @@ func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 	return nginxconf.Config{}
 }
 
-// keep fills in the objects marked Keep from the state log, if the proxy has lost them.
+// restoreKeptObjects handles objects that are marked Keep, such as a certificate whose Secret has become invalid.
+// nginx should keep its last good version of them. If nginx has lost that version, it is restored from the state log.
 func (l *Loop) keep(s luastate.State) luastate.State {
 	lost := func(o *luastate.Object) bool {
 		if !o.Keep {

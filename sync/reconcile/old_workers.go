@@ -9,20 +9,25 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// oldWorkerMargin is added to the time that a client has for its request headers. It covers the reload itself, and a request that an
-// error page routes again after the default read timeout.
+// oldWorkerMargin, plus the timeout for request headers, is how long old nginx workers may still route a request after an upgrade.
+// The margin covers the reload itself, and a request that is routed again to an error page after the default read timeout.
 const oldWorkerMargin = 2 * time.Minute
 
-// adaptToOldWorkers keeps the pushed routes readable for workers of release 0.3. After an upgrade, they still route the requests on
-// connections that they have accepted, such as one that a browser has opened in advance. They stop reporting when they begin to shut
-// down, so the loop waits until no such request can arrive any more.
+// adaptToOldWorkers keeps the routes readable for nginx workers of release 0.3 during an upgrade.
+//
+// Large access checks, such as long IP allow-lists, are normally stored once and referenced by the routes. Release 0.3 cannot resolve
+// these references, so the encoder copies the checks into the routes while such workers may exist.
+//
+// An old worker still routes requests on connections that it has already accepted, such as a browser's preconnect. It stops reporting
+// its state when it begins to shut down, so the copying continues until no such request can arrive any more.
 func (l *Loop) adaptToOldWorkers(s luapush.State, now time.Time) {
 	copying := !l.copyChecksUntil.IsZero()
 	switch {
 	case !s.StoredChecks && s.LuaBuild != l.cfg.Layout.LuaBuild:
 		if !copying {
 			l.encoder = luastate.NewEncoder()
-			l.encoder.CopyChecks(s.Dict.Capacity) // all that the old release served has fit into its dict
+			// this limit suffices, because the old release fit all its copies into this shared memory
+			l.encoder.CopyChecks(s.Dict.Capacity)
 		}
 		settings := cmp.Or(l.cfg.Settings.HTTP, model.DefaultHTTP())
 		l.copyChecksUntil = now.Add(settings.HeaderTimeout + oldWorkerMargin)

@@ -12,17 +12,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// pace limits how often one namespace reloads nginx, because reloads end the long-lived connections of others.
+// reloadLimiter limits how often one namespace may cause a reload of nginx, because frequent reloads end other tenants' long-lived
+// connections. A namespace causes a reload by using new TLS handshake settings or a new profile (a combination of buffer, protocol and
+// backend TLS settings), because these are part of nginx.conf.
 type pace struct {
 	plan.Pace
-	last    *model.Model // what was pushed last
-	waiting []plan.Waiting
-	paced   []string // namespaces whose reload waits
-	asking  []string // namespaces that ask for the reload that is due; nil where there is another reason
+	last    *model.Model   // the model that nginx currently serves
+	waiting []plan.Waiting // the hostnames whose new settings are postponed
+	paced   []string       // namespaces whose reload is postponed
+	asking  []string       // namespaces to charge for the upcoming reload; nil if it has another cause
 }
 
-// postpone returns the model to serve instead of m while the reload of p has to wait, or nil. Only a reload for settings of Ingresses waits;
-// any other reload applies those settings, too.
+// postponeReload decides whether the planned reload must wait. If so, it returns a model to serve meanwhile, which leaves out the new
+// settings. Otherwise it returns nil. A reload waits only if the settings of Ingresses are its only cause.
 func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	l.pace.waiting = nil
 	l.pace.asking = nil
@@ -53,7 +55,7 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	return next
 }
 
-// withWaiting adds a problem for each host that waits for a reload.
+// withWaitingProblems adds a problem for each hostname whose new settings wait for a reload.
 func (p *pace) withWaiting(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if len(p.waiting) == 0 {
 		return r

@@ -1,7 +1,11 @@
-// Package statelog stores the pushed state in a checksummed log, which nginx loads when its shared dict is empty
-// (docs/internals/interfaces.md). It encodes pushes as batches, and decodes the file after a restart. It never guesses at a file that it does
-// not understand. A full or read-only disk costs durability, not traffic: the state stays in memory, and the file is rewritten once that works
-// again. sync/reconcile appends, and daemon calls Run.
+// Package statelog writes each update ("push") that the daemon sends to nginx into a checksummed, append-only file. After a restart,
+// nginx loads its routes from this file without needing the daemon (docs/internals/interfaces.md).
+//
+// The state consists of bodies (JSON objects, keyed by their hash) and pointers (names such as "host/example.com" that refer to a hash).
+// Each push has a number, the revision.
+//
+// A file in an unknown format is moved aside. A full or read-only disk does not affect traffic: the log keeps the state in memory, and
+// rewrites the file once the disk works again. The package sync/reconcile calls Append, and the daemon calls Run.
 package statelog
 
 import (
@@ -18,13 +22,13 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config says where the log lies.
+// Config holds the options of a Log.
 type Config struct {
 	// Path is the log file; its folder must exist. The file is 0640.
 	Path string
-	// GID owns the file, so that the proxy can read it; 0 leaves the process's own group.
+	// GID is the file's group, which lets nginx read it. 0 keeps the group of this process.
 	GID int
-	// Log gets what an administrator should know; nil discards it.
+	// Log receives warnings and errors; nil discards them.
 	Log *slog.Logger
 	// CompactBytes is the size below which the file is never compacted; 0 means 1 MiB.
 	CompactBytes int64
@@ -33,38 +37,38 @@ type Config struct {
 // ErrLocked reports that another process writes this log.
 var ErrLocked = errors.New("another process holds the state log")
 
-// errDetached is the state after a failed write: the file no longer follows the memory.
+// errDetached means that appending is suspended after a write error, until Run has rewritten the file.
 var errDetached = errors.New("the state log is not being written")
 
 // Log is an open state log. All methods are safe for concurrent use.
 type Log struct {
 	cfg  Config
-	wake chan struct{} // capacity 1: one pending request to sync stands for all
+	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
-	mu       sync.Mutex // guards everything below
-	lock     *os.File   // flock of this process; nil while another one has it
-	file     *os.File   // nil while there is none
-	size     int64      // of the whole pushes in file
-	live     int64      // bytes that a compacted log would have, about
-	pointers map[string]string
-	bodies   map[string]place
+	mu       sync.Mutex        // guards everything below
+	lock     *os.File          // the flock file; nil unless this process holds the lock
+	file     *os.File          // nil if the file could not be opened
+	size     int64             // length of the file up to the end of the last complete push
+	live     int64             // approximate size of the file after a compaction
+	pointers map[string]string // name → hash
+	bodies   map[string]place  // hash → location
 	revision uint64
 	appended bool  // Append was called in this process
-	detached bool  // the file does not hold what memory holds: it must be rewritten whole
+	detached bool  // the file is behind the state in memory, and must be rewritten
 	dirty    bool  // something was written and not yet fsynced
 	err      error // why the last attempt to write failed; nil when all is well
 	failures uint64
-	tail     *tail // pushes that came while a compaction runs; nil while none does
+	tail     *tail // pushes that arrive during a compaction; otherwise nil
 }
 
-// place says where a body lies: in the file, or in memory when the file could not be written.
+// bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
 type place struct {
 	offset int64
 	size   int
 	memory []byte // nil when the file has it
 }
 
-// tail collects encoded pushes and the places of their bodies, relative to its start.
+// tail collects the encoded pushes that arrive during a compaction. The offsets are relative to the start of bytes.
 type tail struct {
 	bytes  []byte
 	places map[string]int64
@@ -72,17 +76,16 @@ type tail struct {
 
 // Recovery says what Open found.
 type Recovery struct {
-	// Revision of the last whole push; 0 for a fresh log.
+	// Revision is the revision of the last complete push, or 0 for an empty log.
 	Revision uint64
-	// CutBytes is the length of the tail that was not a whole push and was cut off.
+	// CutBytes is the number of truncated or corrupt bytes that were removed from the end of the file.
 	CutBytes int64
-	// Refused says why a file was not understood; it was set aside and a fresh log begun.
+	// Refused is set if the file had an unknown format. Open then moves the file aside and starts an empty log.
 	Refused error
 }
 
-// Open reads the log at cfg.Path and takes it over for writing. It always gives a usable Log: where
-// the file cannot be opened or written, Condition says why, and Run keeps trying. The caller calls
-// Close when Run has ended.
+// Open reads the log at cfg.Path and locks it for writing. It always returns a usable Log. If the file cannot be opened or written,
+// Condition returns the error, and Run keeps retrying. Call Close after Run has returned.
 func Open(cfg Config) (*Log, Recovery) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -103,7 +106,7 @@ func Open(cfg Config) (*Log, Recovery) {
 	return l, rec
 }
 
-// recover fills l from the file. An error leaves l usable, detached from the file.
+// loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
 func (l *Log) recover() (Recovery, error) {
 	lockErr := l.takeLock()
 	f, err := openLog(l.cfg.Path)
@@ -120,13 +123,13 @@ func (l *Log) recover() (Recovery, error) {
 	var foreign *ForeignError
 	switch {
 	case errors.As(err, &foreign):
-		_ = f.Close() // only read from
+		_ = f.Close()
 		if lockErr != nil {
 			return Recovery{Refused: foreign}, lockErr
 		}
 		return l.refuse(foreign)
 	case err != nil:
-		_ = f.Close() // only read from
+		_ = f.Close()
 		return Recovery{}, fmt.Errorf("read the state log %s: %w", l.cfg.Path, err)
 	}
 	l.file = f
@@ -142,7 +145,7 @@ func (l *Log) recover() (Recovery, error) {
 	return rec, l.cut(c)
 }
 
-// refuse sets a foreign file aside and begins a fresh one.
+// replaceIncompatibleFile moves a file of an unknown format aside, and creates an empty log.
 func (l *Log) refuse(foreign *ForeignError) (Recovery, error) {
 	err := statefile.SetAside(l.cfg.Path, foreign)
 	if errors.Is(err, statefile.ErrStillThere) {
@@ -152,7 +155,7 @@ func (l *Log) refuse(foreign *ForeignError) (Recovery, error) {
 	return Recovery{Refused: foreign}, l.begin()
 }
 
-// cut removes what follows the last whole push.
+// truncateCorruptTail removes all bytes after the last complete push.
 func (l *Log) cut(c contents) error {
 	if err := l.own(l.file); err != nil {
 		return err
@@ -163,7 +166,7 @@ func (l *Log) cut(c contents) error {
 	if c.total > c.end {
 		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.total-c.end, "revision", c.revision)
 	}
-	if c.end == 0 { // not even the magic was whole
+	if c.end == 0 { // even the file header is incomplete
 		if err := l.file.Truncate(0); err != nil {
 			return fmt.Errorf("cut the state log: %w", err)
 		}
@@ -180,7 +183,6 @@ func (l *Log) cut(c contents) error {
 	return nil
 }
 
-// begin makes an empty log.
 func (l *Log) begin() error {
 	f, err := os.OpenFile(l.cfg.Path, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
@@ -199,9 +201,8 @@ func (l *Log) begin() error {
 	return nil
 }
 
-// Append adds one push in one write. records hold exactly the push's changes, R with revision among
-// them. The state in memory follows in any case; an error means that the file does not follow for
-// now (see Condition), so the caller reports it and goes on.
+// Append adds one push with a single write. records are the changes of the push, including its commit record.
+// The state in memory is always updated. An error only means that the file is behind for now, so the caller should report it and continue.
 func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	e := encode(revision, records)
 	l.mu.Lock()
@@ -216,14 +217,14 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	return err
 }
 
-// write appends b and returns its offset, or -1 when the file does not take it.
+// write appends b to the file and returns its offset, or -1 after an error.
 func (l *Log) write(b []byte) (int64, error) {
 	if l.detached {
 		return -1, fmt.Errorf("%w: %w", errDetached, l.err)
 	}
 	at := l.size
 	if _, err := l.file.WriteAt(b, at); err != nil {
-		// A half push at the end would hide every later one from the loader.
+		// Remove a partly written push, because a reader would stop there and miss all later pushes.
 		err = errors.Join(fmt.Errorf("append to the state log: %w", err), l.file.Truncate(at))
 		l.detach(err)
 		return -1, err
@@ -233,7 +234,7 @@ func (l *Log) write(b []byte) (int64, error) {
 	return at, nil
 }
 
-// detach notes that the file no longer follows.
+// detach stops appending to the file after an error, and wakes Run to rewrite the file.
 func (l *Log) detach(err error) {
 	if !l.detached {
 		l.cfg.Log.Error("state log not written: a proxy restart now would load an older state", "err", err)
@@ -244,6 +245,7 @@ func (l *Log) detach(err error) {
 	l.poke()
 }
 
+// applyInMemory updates the pointers and bodies. offset is the position of the push in the file, or -1 if it was not written.
 func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at int64) {
 	for _, r := range records {
 		switch r.Op {
@@ -272,7 +274,7 @@ func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at in
 				l.live -= bodyBytes(r.Key, p.size)
 			}
 			delete(l.bodies, r.Key)
-		case luastate.OpRevision: // of the push as a whole, below
+		case luastate.OpRevision: // the revision is set below
 		}
 	}
 	l.revision = revision
@@ -280,15 +282,14 @@ func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at in
 
 func (l *Log) poke() { wakeup.Send(l.wake) }
 
-// Revision of the newest push; 0 when there is none.
+// Revision returns the revision of the newest push, or 0.
 func (l *Log) Revision() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.revision
 }
 
-// Held gives a copy of what the log holds: pointers with the hashes of their bodies, and the length
-// of each body in bytes.
+// Held returns copies of two maps: the hash for each pointer, and the size in bytes for each body's hash.
 func (l *Log) Held() (pointers map[string]string, bodies map[string]int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -321,7 +322,7 @@ func (p place) read(f io.ReaderAt) ([]byte, error) {
 	return b, nil
 }
 
-// Condition is nil while every push reaches the file; otherwise it says why none does.
+// Condition returns the error that currently keeps pushes from being written to the file, or nil.
 func (l *Log) Condition() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -330,9 +331,9 @@ func (l *Log) Condition() error {
 
 // Stat has the statistics of a log.
 type Stat struct {
-	// Revision of the newest push, in memory.
+	// Revision is the revision of the newest push, even if that push is only in memory.
 	Revision uint64
-	// SizeBytes of the file, as far as it holds whole pushes.
+	// SizeBytes is the length of the file up to the end of the last complete push.
 	SizeBytes int64
 	// Failures counts attempts to write that failed, since Open.
 	Failures uint64
@@ -345,7 +346,7 @@ func (l *Log) Stat() Stat {
 	return Stat{Revision: l.revision, SizeBytes: l.size, Failures: l.failures}
 }
 
-// Close ends the use of the file. Run must have returned.
+// Close closes the file and releases the lock. Run must have returned.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,6 +19,8 @@ import (
 	"headgate/internal/retry"
 )
 
+// The log stores "pushes": lists of records that update nginx's state. The next five helpers build records.
+// A body is an object that is stored under its hash, a pointer is a name for a hash, and a commit sets the push's revision number.
 func body(hash, data string) luastate.Record {
 	return luastate.Record{Op: luastate.OpBody, Key: hash, Value: []byte(data)}
 }
@@ -35,7 +37,7 @@ func remove(name string) luastate.Record { return luastate.Record{Op: luastate.O
 
 func drop(hash string) luastate.Record { return luastate.Record{Op: luastate.OpDrop, Key: hash} }
 
-// view is all that a reader of the log can see.
+// logState is the complete state of a Log, as its methods return it.
 type view struct {
 	Revision uint64
 	Pointers map[string]string
@@ -53,7 +55,7 @@ func look(t testing.TB, l *Log) view {
 			t.Fatal(err)
 		}
 		if len(b) != size {
-			t.Fatalf("body %s has %d bytes, told %d", hash, len(b), size)
+			t.Fatalf("body %s has %d bytes, but its recorded size is %d", hash, len(b), size)
 		}
 		v.Bodies[hash] = string(b)
 	}
@@ -67,7 +69,7 @@ func open(t testing.TB, path string) (*Log, Recovery) {
 	return l, rec
 }
 
-// history is a handful of pushes that use every operation.
+// samplePushes returns four pushes that together use every kind of record.
 func history() [][]luastate.Record {
 	return [][]luastate.Record{
 		{body("h1", "one"), body("h2", "two"), pointer("upstream/a", "h1"), pointer("host/x", "h2"), commit(1)},
@@ -77,6 +79,7 @@ func history() [][]luastate.Record {
 	}
 }
 
+// appendAll appends the pushes, and returns the initial state followed by the state after each push.
 func appendAll(t testing.TB, l *Log, pushes [][]luastate.Record) []view {
 	t.Helper()
 	views := []view{look(t, l)}
@@ -122,8 +125,8 @@ func TestReopenGivesWhatWasAppended(t *testing.T) {
 	}
 }
 
-// Wherever the file is cut, the log holds one of the states that it went through, whole, and takes
-// new pushes behind it.
+// TestCutAtEveryByte truncates the file at every possible length. The log must recover one of its earlier states, never a partial
+// push, and must accept new pushes afterwards.
 func TestCutAtEveryByte(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state.log")
@@ -133,7 +136,7 @@ func TestCutAtEveryByte(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	last := 0
+	last := 0 // a longer file must never yield an older state
 	for n := range len(whole) + 1 {
 		cut := filepath.Join(dir, "cut", "state.log")
 		if err := os.RemoveAll(filepath.Dir(cut)); err != nil {
@@ -155,7 +158,7 @@ func TestCutAtEveryByte(t *testing.T) {
 			i++
 		}
 		if i == len(views) {
-			t.Fatalf("cut at %d gives a state that never was: %+v", n, got)
+			t.Fatalf("cut at %d gives a state that never existed: %+v", n, got)
 		}
 		last = i
 		next := []luastate.Record{body("h9", "nine"), pointer("host/new", "h9"), commit(99)}
@@ -182,7 +185,7 @@ func TestCutAtEveryByte(t *testing.T) {
 	}
 }
 
-// A flipped byte costs the push that it hits and those behind it, never a wrong state.
+// A corrupt byte may lose its push and all later pushes, but must never produce a wrong state.
 func TestFlipEveryByte(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := open(t, path)
@@ -207,7 +210,7 @@ func TestFlipEveryByte(t *testing.T) {
 			ok = ok || v.Revision == c.revision && cmp.Equal(v.Pointers, c.pointers)
 		}
 		if !ok {
-			t.Fatalf("flip at %d gives a state that never was", n)
+			t.Fatalf("flip at %d gives a state that never existed", n)
 		}
 	}
 }
@@ -288,7 +291,7 @@ func TestCompaction(t *testing.T) {
 	}
 }
 
-// Pushes that come while the new file is being written are in it.
+// TestAppendDuringCompaction appends pushes between the three steps of a compaction. The new file must contain them.
 func TestAppendDuringCompaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path})
@@ -320,8 +323,7 @@ func TestAppendDuringCompaction(t *testing.T) {
 	}
 }
 
-// A disk that takes no more: pushes go on in memory, the condition tells, and the file is written
-// whole when that works again.
+// While the disk fails, the log must keep pushes in memory and report the error. Once the disk works, it must rewrite the file.
 func TestBrokenDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "state.log")
@@ -329,6 +331,7 @@ func TestBrokenDisk(t *testing.T) {
 		h := history()
 		appendAll(t, l, h[:1])
 
+		// A read-only descriptor makes appends fail, and a folder in place of the temporary file makes the rewrite fail.
 		readOnly, err := os.Open(path)
 		if err != nil {
 			t.Fatal(err)
@@ -346,7 +349,7 @@ func TestBrokenDisk(t *testing.T) {
 		}
 		want := look(t, l)
 		if want.Revision != 7 || want.Bodies["h3"] != "three" {
-			t.Fatalf("memory does not follow: %+v", want)
+			t.Fatalf("the state in memory was not updated: %+v", want)
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -354,7 +357,7 @@ func TestBrokenDisk(t *testing.T) {
 		go func() { done <- l.Run(ctx) }()
 		synctest.Wait()
 		if l.Condition() == nil {
-			t.Fatal("no condition")
+			t.Fatal("the write error is not reported")
 		}
 		if err := os.RemoveAll(obstacle); err != nil {
 			t.Fatal(err)
@@ -381,14 +384,14 @@ func TestBrokenDisk(t *testing.T) {
 	})
 }
 
-// What cannot be begun at all still works in memory, and an unreadable file is not overwritten
-// before there is something newer.
+// If the file cannot be created, the log works in memory. It must not try to write the file before the first push, because that could
+// overwrite a valid file that was only unreadable.
 func TestFolderMissing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	path := filepath.Join(dir, "state.log")
 	l, _ := open(t, path)
 	if l.Condition() == nil {
-		t.Fatal("no condition")
+		t.Fatal("the missing folder is not reported")
 	}
 	if l.due() != dueNothing {
 		t.Error("something is due before the first push")
@@ -440,8 +443,8 @@ func TestRemovedFileIsWrittenAgain(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	l.maintain() // notices
-	l.maintain() // writes
+	l.maintain() // notices that the file is missing
+	l.maintain() // rewrites the file
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -573,16 +576,16 @@ func FuzzRead(f *testing.F) {
 			}
 			p, ok := c.bodies[hash]
 			if !ok {
-				continue // dropped by a push of its own: odd, yet whole
+				continue // a push may drop a body that a pointer still refers to
 			}
 			if _, err := p.read(bytes.NewReader(b)); err != nil {
 				t.Fatalf("body of %q: %v", name, err)
 			}
 		}
-		// What was read as whole reads the same without the rest.
+		// Reading only the valid prefix must give the same state.
 		again, err := readFrom(bytes.NewReader(b[:c.end]), c.end)
 		if err != nil || again.revision != c.revision || !cmp.Equal(again.pointers, c.pointers) {
-			t.Fatalf("the whole part reads differently: %v", err)
+			t.Fatalf("the valid prefix reads differently: %v", err)
 		}
 	})
 }
