@@ -211,7 +211,7 @@ func (l *lab) shared(t *testing.T) {
 			} else if err == nil && len(got.Cookies()) > 0 {
 				break // the second host has sent a refreshed cookie too
 			}
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond) // limits the request rate while waiting for the refresh
 		}
 		if after := l.provider(t, "{}"); err == nil && after.Reuses != before.Reuses {
 			err = errors.New("the second host has used the refresh token again")

@@ -100,7 +100,7 @@ func alone(t *testing.T, proxy *viplab.Proxy) {
 		h.StartVIP(t)
 		e.Settled(t)
 		h.StopVIP(t)
-		time.Sleep(lifetime)
+		time.Sleep(lifetime) // long enough for the address to expire, if it could
 		h.StartVIP(t)
 		e.Settled(t)
 	}

@@ -211,7 +211,7 @@ func forgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	e.taken(t, other, "the owner dies")
 	frames := tape.all()
 	for begun := time.Now(); time.Since(begun) < time.Second; {
-		time.Sleep(5 * time.Millisecond)
+		time.Sleep(5 * time.Millisecond) // limits the rate of the replayed frames
 		for i, f := range frames[:50] {
 			forged := append([]byte(nil), f...)
 			if i%2 == 1 { // modify every second frame, which invalidates its authentication code

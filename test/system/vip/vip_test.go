@@ -183,7 +183,7 @@ func (e *edge) mark(t *testing.T) {
 
 // sleepRandomly sleeps for a random time up to limit.
 func pause(random *rand.Rand, limit time.Duration) {
-	time.Sleep(seed.Duration(random, limit))
+	time.Sleep(seed.Duration(random, limit)) // the random delay is the test's input, so there is no event to wait for
 }
 
 // clientImpact waits until the clients are served again, and returns each client's failure statistics for the current observation.
