@@ -23,6 +23,7 @@ func TestEndLeavesRoomForOneMore(t *testing.T) {
 
 func TestPaginate(t *testing.T) {
 	items := []string{"Shop web", "shop cart", "blog web"}
+	// The expected pages are printed as {[items] total next}.
 	for paging, want := range map[Paging]string{
 		{}:                               "{[Shop web shop cart blog web] 3 0}",
 		{Q: "WEB shop"}:                  "{[Shop web] 1 0}",
@@ -47,6 +48,7 @@ func TestRequests(t *testing.T) {
 	}
 	echo := Write("echo", "POST /echo", "", func(_ context.Context, in input) (string, error) { return fmt.Sprint(in), nil })
 	s := NewServer([]Operation{echo}, NewEvents(), audit.New(slog.New(slog.DiscardHandler), nil))
+	// want is the start of the status and body.
 	for _, c := range []struct{ method, path, body, want string }{
 		{"POST", "/echo?n=3&dry", `{"host": "a"}`, `200 "{3 true {a}}"`},
 		{"POST", "/echo?n=-1", "", `400 {"error":"n: `},
@@ -68,7 +70,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// listen gives what a stream gets in 10.5 seconds of a bubble's time.
+// readEventStream returns what an event stream receives within 10.5 s of synctest's fake time.
 func listen(t *testing.T, s *Server, types string, after uint64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 10500*time.Millisecond)
 	defer cancel()
@@ -78,6 +80,7 @@ func listen(t *testing.T, s *Server, types string, after uint64) string {
 	return w.Body.String()
 }
 
+// A client that resumes a stream gets the events that it has missed, or a single reset event if they are no longer available.
 func TestAStreamContinuesOrResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := NewEvents()
@@ -86,7 +89,14 @@ func TestAStreamContinuesOrResets(t *testing.T) {
 			events.Publish([]string{"a", "b"}[i%2], i)
 		}
 		last := events.newest()
-		for after, want := range map[uint64][2]int{0: {0, 0}, last - 4: {2, 0}, last - keptEvents: {keptEvents / 2, 0}, last - keptEvents - 1: {1, 1}, last + 1: {1, 1}} {
+		// The key is the client's Last-Event-ID. The values are the expected numbers of all events and of reset events.
+		for after, want := range map[uint64][2]int{
+			0:                     {0, 0}, // a new client gets no old events
+			last - 4:              {2, 0}, // only every second event has the type "a"
+			last - keptEvents:     {keptEvents / 2, 0},
+			last - keptEvents - 1: {1, 1}, // too old
+			last + 1:              {1, 1}, // unknown
+		} {
 			text := listen(t, s, "a", after)
 			if got := [2]int{strings.Count(text, "event: "), strings.Count(text, "event: reset")}; got != want {
 				t.Errorf("after %d of %d: %v events and resets, want %v", after, last, got, want)
@@ -95,6 +105,8 @@ func TestAStreamContinuesOrResets(t *testing.T) {
 	})
 }
 
+// The maximum number of streams watch a value that changes once. Together they must cause only one poll per second, which makes 11
+// polls in 10.5 s, and none after they have ended. One more stream must be rejected.
 func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
@@ -110,13 +122,14 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 		if text := listen(t, s, "", 0); !strings.Contains(text, "streams are open") {
 			t.Errorf("one stream too many gets %s", text)
 		}
-		time.Sleep(time.Hour) // of the bubble
+		time.Sleep(time.Hour) // fake time, so this returns at once
 		if calls.Load() != 11 {
 			t.Errorf("%d calls, want 11", calls.Load())
 		}
 	})
 }
 
+// An alias serves an operation under its path of release 0.1, where errors were plain text. Calls must still be audited.
 func TestAnAliasAnswersErrorsAsText(t *testing.T) {
 	move := Write("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
 		if in.Body.Host == "" {

@@ -8,16 +8,16 @@ import (
 	"headgate/internal/socket"
 )
 
-// Role says what a caller may do. Each includes those before it.
+// Role determines which API operations a caller may use.
 type Role string
 
-// The roles.
+// The roles, from the least to the most privileged. Each role includes the rights of the roles above it in this list.
 const (
 	Anonymous Role = ""        // may log in
-	Metrics   Role = "metrics" // may scrape metrics.remote.listen
+	Metrics   Role = "metrics" // may scrape the remote metrics endpoint (metrics.remote.listen)
 	Viewer    Role = "viewer"  // may read
 	Admin     Role = "admin"   // may change settings and apply manifests
-	Local     Role = "local"   // came through the admin socket, and may issue credentials
+	Local     Role = "local"   // connected through the daemon's Unix socket; may also issue credentials
 )
 
 func (r Role) includes(other Role) bool {
@@ -25,31 +25,33 @@ func (r Role) includes(other Role) bool {
 	return slices.Index(order, r) >= slices.Index(order, other)
 }
 
-// Caller is who makes a request.
+// Caller identifies the user or token that sent an API request.
 type Caller struct {
 	Name string `json:"name"`
 	Role Role   `json:"role"`
-	// Owner is set for root and the daemon's own user, on the admin socket. Only they may install code.
+	// Owner is true if root or the daemon's own user connected through the admin socket. Only such callers may install code.
 	Owner bool `json:"-"`
-	// Revoked reports whether the credential has become invalid since; nil if it cannot.
+	// Revoked reports whether the credential has become invalid since the request began, so that an event stream can end.
+	// It is nil if the credential cannot be revoked.
 	Revoked func() bool `json:"-"`
 }
 
-// LocalCaller is the caller on the admin socket. Whoever can open the socket may call every operation.
+// LocalCaller identifies the sender of a request on the daemon's Unix socket, the admin socket.
+// Anyone who can open that socket may call every operation.
 func LocalCaller(r *http.Request) Caller {
 	return Caller{Name: socket.Caller(r), Role: Local, Owner: socket.FromOwner(r)}
 }
 
-// Exchange is the HTTP side of a call, for the few handlers that need it.
+// Exchange gives a handler access to the caller and the raw HTTP request. Most handlers need only their typed input.
 type Exchange struct {
 	Caller  Caller
 	Request *http.Request
-	Header  http.Header // of the answer
+	Header  http.Header // the response headers
 }
 
 type exchangeKey struct{}
 
-// ExchangeOf returns the exchange that a handler was called for.
+// ExchangeOf returns the Exchange that the server has stored in a handler's context.
 func ExchangeOf(ctx context.Context) Exchange {
 	e, _ := ctx.Value(exchangeKey{}).(Exchange)
 	return e

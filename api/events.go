@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// keptEvents is how far a stream may fall behind, or be away, without missing one.
+// eventHistorySize is the number of recent events that are kept. A slow or reconnecting client can catch up on that many events.
 const keptEvents = 256
 
-// Events hands published events to the open streams. It is safe for concurrent use.
+// Events distributes published events to the API's server-sent event streams. It is safe for concurrent use.
 type Events struct {
 	mu      sync.Mutex
-	last    uint64 // ID of the newest event
-	kept    []event
-	arrived chan struct{} // closed and replaced by each event
+	last    uint64        // ID of the newest event
+	kept    []event       // the most recent events, oldest first
+	arrived chan struct{} // each Publish closes and replaces it, to wake all streams
 	closed  chan struct{}
 }
 
@@ -23,12 +23,13 @@ type event struct {
 	data any
 }
 
-// NewEvents begins its IDs at the time, so that those of an earlier process are not mistaken for its own.
+// NewEvents returns an empty history. Event IDs start at the current time in microseconds, so that an ID which a client got before a
+// restart of the daemon is not mistaken for a current one.
 func NewEvents() *Events {
 	return &Events{last: uint64(time.Now().UnixMicro()), arrived: make(chan struct{}), closed: make(chan struct{})}
 }
 
-// Publish never blocks. data is encoded later and must not be changed any more.
+// Publish sends an event to all streams without blocking. data is encoded later, so the caller must not modify it afterwards.
 func (e *Events) Publish(name string, data any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -41,7 +42,8 @@ func (e *Events) Publish(name string, data any) {
 // Close ends all streams. It must be called at most once.
 func (e *Events) Close() { close(e.closed) }
 
-// after returns the events that follow id, or a reset if some are lost, and a channel that is closed by the next one.
+// eventsAfter returns the events that are newer than id, and a channel that is closed when the next event is published.
+// If id is unknown or too old for the history, it returns a single reset event instead.
 func (e *Events) after(id uint64) ([]event, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -57,7 +59,7 @@ func (e *Events) newest() uint64 {
 	return e.last
 }
 
-// Reset describes the event that every stream may get.
+// Reset declares the event that tells a client that it has missed events. Every stream can receive it.
 func Reset() Operation {
 	return Event[None]("reset", "Events were missed, or the daemon was restarted: read again what you need.")
 }

@@ -17,22 +17,31 @@ import (
 
 const (
 	maxBodyBytes      = 16 << 20
-	maxAnonymousBytes = 4 << 10
-	transferTime      = time.Minute // for an answer or an event
+	maxAnonymousBytes = 4 << 10     // the body limit for callers who have not logged in
+	transferTime      = time.Minute // for sending one response or event to the client
 	bodyName          = "Body"
 )
 
+// The struct tags that mark a field as a parameter. They are also the values of Parameter.In.
 const inPath, inQuery, inHeader = "path", "query", "header"
 
-// Input describes the struct that a handler takes. A field with the tag path, query or header is a parameter: a string, a bool or
-// an integer that is not negative; the tag doc describes it. A field named Body is decoded from JSON, unless it is of type YAML.
+// Input describes how an HTTP request is decoded into the struct that a handler takes. For example:
+//
+//	struct {
+//		Name   string `path:"name"`
+//		DryRun bool   `query:"dryRun" doc:"Only check."`
+//		Body   Settings
+//	}
+//
+// A field with the tag path, query or header is a parameter. It must be a string, a bool or an integer, and negative numbers are
+// rejected. The tag doc holds its description. The field Body is decoded from JSON, unless its type is YAML.
 type Input struct {
 	Parameters []Parameter
-	Body       reflect.Type // nil: none
+	Body       reflect.Type // nil if the operation takes no body
 	whole      reflect.Type
 }
 
-// YAML is a body that is handed over as it came. It is never recorded.
+// YAML is a request body that the handler receives undecoded. It is never written to the audit trail.
 type YAML []byte
 
 // Parameter is a value in the path, the query or a header.
@@ -60,7 +69,8 @@ func inputOf(t reflect.Type) Input {
 // Raw reports whether the body is of type YAML.
 func (i Input) Raw() bool { return i.Body == reflect.TypeFor[YAML]() }
 
-// parse fills the parameters of in. An unknown one is refused: a misspelled dryRun must not apply anything.
+// parseParameters fills the parameter fields of the struct target. Unknown query parameters are rejected, because otherwise a request
+// with a misspelled dryRun would really be applied.
 func (i Input) parse(r *http.Request, in reflect.Value) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -77,7 +87,7 @@ func (i Input) parse(r *http.Request, in reflect.Value) error {
 		default:
 			known = append(known, p.Name)
 			if text = query.Get(p.Name); text == "" && query.Has(p.Name) && p.Type.Kind() == reflect.Bool {
-				text = "true"
+				text = "true" // "?dryRun" means "?dryRun=true"
 			}
 		}
 		if err := p.set(in.FieldByIndex(p.index), text); err != nil {
@@ -104,7 +114,7 @@ func (p Parameter) set(field reflect.Value, text string) error {
 		}
 		field.SetBool(b)
 	default:
-		n, err := strconv.ParseUint(text, 10, p.Type.Bits()-1)
+		n, err := strconv.ParseUint(text, 10, p.Type.Bits()-1) // one bit less, so that the value fits a signed type
 		if err != nil {
 			return badRequest("%s: %q is not a valid number: write a whole number from 0", p.Name, text)
 		}
@@ -113,7 +123,7 @@ func (p Parameter) set(field reflect.Value, text string) error {
 	return nil
 }
 
-// readBody fills the body of in. An empty one leaves the zero value.
+// readBody fills the field Body of the struct target. An empty JSON body leaves the field at its zero value.
 func (i Input) readBody(w http.ResponseWriter, r *http.Request, in reflect.Value, most int64) error {
 	if i.Body == nil {
 		return nil
@@ -140,10 +150,10 @@ func (i Input) readBody(w http.ResponseWriter, r *http.Request, in reflect.Value
 	return nil
 }
 
-// Confidential is implemented by a body that the audit trail must not get, for example because it holds a private key.
+// Confidential marks a body type that must not be written to the audit trail, for example because it holds a private key.
 type Confidential interface{ Confidential() }
 
-// describe puts in into words for the audit trail.
+// formatForAudit returns the parameters that are set and the JSON body as one line, such as `dryRun=true {"host":"a"}`.
 func (i Input) describe(in reflect.Value) string {
 	var words []string
 	for _, p := range i.Parameters {
@@ -152,7 +162,7 @@ func (i Input) describe(in reflect.Value) string {
 		}
 	}
 	if i.Body != nil && !i.Raw() && !i.Body.Implements(reflect.TypeFor[Confidential]()) && !in.FieldByName(bodyName).IsZero() {
-		body, _ := json.Marshal(in.FieldByName(bodyName).Interface()) // it was decoded from JSON
+		body, _ := json.Marshal(in.FieldByName(bodyName).Interface()) // cannot fail, because the value was decoded from JSON
 		words = append(words, string(body))
 	}
 	return strings.Join(words, " ")

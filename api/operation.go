@@ -1,6 +1,8 @@
-// Package api turns a table of typed operations into the HTTP API under /api/v1. It decodes requests, checks the caller's role,
-// records changes in the audit trail, and streams events. It has no answers of its own and authenticates nobody: daemon
-// fills the table, and api/dashboard or the admin socket says who calls. api/spec describes the same table as OpenAPI.
+// Package api serves a list of typed operations as the HTTP API under /api/v1. It decodes requests, checks the caller's role, records
+// changes in the audit trail, and streams events.
+//
+// The package contains no handlers and does no authentication. Package daemon supplies the operations, and api/dashboard or the
+// daemon's admin socket identifies the caller. api/spec generates the OpenAPI document from the same list.
 package api
 
 import (
@@ -12,28 +14,29 @@ import (
 	"time"
 )
 
-// Prefix begins every path.
+// Prefix is the start of every API path.
 const Prefix = "/api/v1"
 
-// Operation is a row of the table: a request with its answer, or a type of event.
+// Operation describes either an API endpoint with its handler, or a type of event. Create it with Read, Write, Event or Poll.
 type Operation struct {
 	ID, Summary string
-	// Method and Path are as in a pattern of http.ServeMux, without Prefix. Both are "" for an event.
+	// Method and Path use the pattern syntax of http.ServeMux, and Path omits Prefix. Both are empty for an event.
 	Method, Path string
 	Needs        Role
 	Input        Input
-	Answer       reflect.Type
+	Answer       reflect.Type // the type of the response body, or of the event's data
 
-	audited  bool
+	audited  bool // set by Write
 	call     func(ctx context.Context, in reflect.Value) (any, error)
-	poll     func(context.Context) (any, error)
+	poll     func(context.Context) (any, error) // set by Poll, together with interval
 	interval time.Duration
 }
 
-// None is the input of an operation without parameters, or an empty answer.
+// None is the input type of an operation without parameters, and the type of an empty response.
 type None struct{}
 
-// Read makes an operation that changes nothing. route is such as "GET /peers/{upstream}". For In, see Input.
+// Read creates a read-only operation, which requires the role Viewer. route has the form "GET /peers/{upstream}".
+// In is a struct whose tagged fields are filled from the request (see Input).
 func Read[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	method, path, _ := strings.Cut(route, " ")
 	return Operation{
@@ -43,8 +46,9 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 	}
 }
 
-// Write makes an operation that changes something. It needs the role Admin, and runs to its end even if the client leaves.
-// The audit trail gets its parameters, its JSON body unless that is Confidential, and the Outcome of an answer that has such a method.
+// Write creates an operation that changes state. It requires the role Admin, and is not canceled if the client disconnects.
+// The audit trail records its parameters, and its JSON body unless that is Confidential. If the response has a method `Outcome()
+// string`, its result is recorded too.
 func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
 	o.Needs = Admin
@@ -63,22 +67,23 @@ func Event[T any](name, summary string) Operation {
 	return Operation{ID: name, Summary: summary, Answer: reflect.TypeFor[T]()}
 }
 
-// Poll declares a type of event that carries a current value. get is called at most once per interval, and only while a stream
-// wants the value. A stream gets it at its start and whenever it differs. An error skips one turn.
+// Poll declares a type of event that carries a current value, such as a status. A stream receives the value when it starts, and
+// whenever the value changes. get is called at most once per interval, and only while a stream has subscribed to the event.
+// If get fails, nothing is sent for that interval.
 func Poll[T any](name, summary string, interval time.Duration, get func(context.Context) (T, error)) Operation {
 	o := Event[T](name, summary)
 	o.interval, o.poll = interval, func(ctx context.Context) (any, error) { return get(ctx) }
 	return o
 }
 
-// IsEvent reports whether the row is a type of event.
+// IsEvent reports whether o describes a type of event rather than an endpoint.
 func (o Operation) IsEvent() bool { return o.Method == "" }
 
-// Error is the body of every answer with a status of 400 or above.
+// Error is the body of every response with a status of 400 or above.
 type Error struct {
 	Status  int    `json:"-"`
 	Message string `json:"error"`
-	// Details lists the single mistakes, if there may be several.
+	// Details lists the individual errors of a request that can have several.
 	Details []string `json:"details,omitempty"`
 }
 
@@ -86,7 +91,7 @@ func (e *Error) Error() string {
 	return strings.Join(append([]string{e.Message}, e.Details...), "\n  ")
 }
 
-// Errorf makes an error with an HTTP status. Any other error of a handler is answered with 500.
+// Errorf returns an error with an HTTP status. If a handler returns any other kind of error, the response has status 500.
 func Errorf(status int, format string, args ...any) error {
 	return &Error{Status: status, Message: fmt.Sprintf(format, args...)}
 }

@@ -9,14 +9,15 @@ import (
 
 const defaultLimit, maxLimit = 100, 1000
 
-// Paging holds the parameters of every list. Embed it in the input of an operation.
+// Paging holds the search and pagination parameters of a list endpoint. Embed it in the input struct of the operation.
 type Paging struct {
 	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
 	Limit  int    `query:"limit" doc:"Most items to return: 100 by default, never more than 1000."`
 	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
 }
 
-// Narrowing is Paging for the answer of a command that is whole unless the caller asks for less.
+// Narrowing is like Paging, but has no default or maximum page size. It is for endpoints that return the whole list unless the caller
+// asks for less.
 type Narrowing struct {
 	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
 	Limit  int    `query:"limit" doc:"Most items to return: all by default."`
@@ -26,16 +27,17 @@ type Narrowing struct {
 // Page is a part of a list.
 type Page[T any] struct {
 	Items []T `json:"items" nullable:"false"`
-	Total int `json:"total"`          // of the items that match, on all pages
-	Next  int `json:"next,omitempty"` // offset of the next page; left out on the last
+	Total int `json:"total"`          // the number of matching items on all pages
+	Next  int `json:"next,omitempty"` // the offset of the next page; omitted on the last page
 }
 
-// End is how many of the first items it takes to fill the page. Adding one to it does not overflow.
+// End returns the offset just after the requested page, for example 150 for offset 100 and limit 50.
+// The result is capped, so that a caller can add 1 without an overflow.
 func (p Paging) End() int {
 	return min(p.Offset, math.MaxInt-maxLimit-1) + min(cmp.Or(p.Limit, defaultLimit), maxLimit)
 }
 
-// Described turns the items of a page into what is sent, so that this work is not done for the whole list.
+// MapPage converts each item of a page. Use it after Paginate, so that a costly conversion is not done for the whole list.
 func Described[T, U any](p Page[T], describe func(T) U) Page[U] {
 	out := Page[U]{Items: make([]U, len(p.Items)), Total: p.Total, Next: p.Next}
 	for i, item := range p.Items {
@@ -44,12 +46,13 @@ func Described[T, U any](p Page[T], describe func(T) U) Page[U] {
 	return out
 }
 
-// Paginate filters items and cuts one page out of them. text gives what Q is searched in; nil ignores Q.
+// Paginate filters the items by the words in p.Q, and returns the requested page.
+// searchText returns the text of an item in which to search. If it is nil, p.Q is ignored.
 func Paginate[T any](p Paging, items []T, text func(T) string) Page[T] {
 	return Narrow(Narrowing{Q: p.Q, Limit: min(cmp.Or(p.Limit, defaultLimit), maxLimit), Offset: p.Offset}, items, text)
 }
 
-// Narrow is Paginate without a default or a bound for the size of the page.
+// Narrow is like Paginate, but has no default or maximum page size.
 func Narrow[T any](p Narrowing, items []T, text func(T) string) Page[T] {
 	limit := cmp.Or(p.Limit, len(items))
 	words := strings.Fields(strings.ToLower(p.Q))

@@ -13,16 +13,16 @@ import (
 	"headgate/internal/socket"
 )
 
-// writeTimeout bounds an operation that changes something.
+// writeOperationTimeout limits how long an operation that changes state may run.
 const writeTimeout = 30 * time.Second
 
-// Server answers the operations of a table.
+// Server routes API requests to their operations. It checks roles, but leaves authentication to the code that calls Serve.
 type Server struct {
 	mux   *http.ServeMux
 	trail *audit.Trail
 }
 
-// NewServer panics if two operations have the same route.
+// NewServer returns a server for the operations and for the event stream. It panics if two operations have the same route.
 func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
 	s := &Server{mux: http.NewServeMux(), trail: trail}
 	for _, o := range table {
@@ -41,13 +41,14 @@ func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
 	return s
 }
 
-// Serve answers a request of a caller.
+// Serve handles a request from a caller who has already been identified.
 func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 	w.Header().Set("Cache-Control", "no-store")
 	s.mux.ServeHTTP(w, withCaller(w, r, c))
 }
 
-// Alias serves an operation as release 0.1 did under /v1 on the admin socket: errors are plain text.
+// Alias returns a handler that serves an operation in the format of release 0.1, which used paths under /v1 on the daemon's admin
+// socket. Its errors are plain text instead of JSON.
 func (s *Server) Alias(o Operation) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if out, err := s.perform(w, withCaller(w, r, LocalCaller(r)), o); err != nil {
@@ -62,15 +63,15 @@ func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request 
 	return r.WithContext(context.WithValue(r.Context(), exchangeKey{}, Exchange{Caller: c, Request: r, Header: w.Header()}))
 }
 
-// perform runs an operation and records it in the audit trail.
+// runAndAudit runs an operation. If the operation changes state, it also records the attempt in the audit trail.
 func (s *Server) perform(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
 	caller := ExchangeOf(r.Context()).Caller
 	in := reflect.New(o.Input.whole).Elem()
 	out, err := o.run(w, r, caller, in)
-	if o.audited && caller.Role != Anonymous { // strangers must not be able to fill the journal
+	if o.audited && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
 		e := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.describe(in)}
 		if err != nil {
-			e.Error = asError(err).Message // the details may quote a manifest
+			e.Error = asError(err).Message // without Details, which may quote a manifest with secrets
 		} else if told, ok := out.(interface{ Outcome() string }); ok {
 			e.Detail = strings.TrimSpace(e.Detail + " " + told.Outcome())
 		}
@@ -93,12 +94,14 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 	if !o.audited {
 		return o.call(r.Context(), in)
 	}
+	// A change must not stop halfway because the client has disconnected.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)
 	defer cancel()
 	return o.call(ctx, in)
 }
 
-// admit checks the caller's role and parses the parameters into in.
+// authorizeAndParse checks the caller's role, and parses the parameters into the struct in.
+// A missing permission is reported in preference to an invalid parameter.
 func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error {
 	err := o.Input.parse(r, in)
 	switch {
@@ -112,10 +115,11 @@ func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error
 	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.Needs, caller.Role)
 }
 
-// NoSuchOperation is the error message for an unknown path. Commands recognize it, and daemons since release 0.2 send the same text.
+// NoSuchOperation is the error message for an unknown path. Do not change it: the CLI compares responses with this text, which all
+// daemons since release 0.2 send.
 const NoSuchOperation = "no such operation: " + Prefix + "/openapi.json lists them"
 
-// unknown answers as ServeMux would, but in JSON.
+// serveUnknownRoute responds with 404, or with 405 if the path exists for other methods. Unlike ServeMux, it responds in JSON.
 func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
 	other := r.Clone(r.Context())
@@ -139,7 +143,7 @@ func asError(err error) *Error {
 	return &Error{Status: http.StatusInternalServerError, Message: err.Error()}
 }
 
-// WriteError answers with an Error.
+// WriteError sends err as a JSON response. The status is 500 unless err is an *Error.
 func WriteError(w http.ResponseWriter, err error) {
 	e := asError(err)
 	if e.Status == http.StatusUnauthorized {
@@ -157,10 +161,10 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	limitWrite(w)
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
+	_, _ = w.Write(append(body, '\n')) // fails only if the client is gone
 }
 
-// limitWrite keeps a client that reads nothing from holding its connection for ever.
+// setWriteDeadline keeps a client that stops reading from holding its connection forever.
 func limitWrite(w http.ResponseWriter) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTime)) // fails only without a connection
 }

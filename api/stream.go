@@ -18,7 +18,7 @@ import (
 
 const (
 	maxStreams = 64
-	heartbeat  = 15 * time.Second // below the read timeout of proxies
+	heartbeat  = 15 * time.Second // shorter than the usual idle timeouts of proxies
 )
 
 type streamInput struct {
@@ -26,7 +26,7 @@ type streamInput struct {
 	After uint64 `header:"Last-Event-ID" doc:"Continue after this event."`
 }
 
-// Stream describes the operation that sends the events.
+// Stream describes the endpoint GET /events, which sends server-sent events (SSE).
 func Stream() Operation {
 	return Operation{
 		ID: "streamEvents", Summary: "Follow changes as server-sent events.", Method: http.MethodGet, Path: "/events", Needs: Viewer,
@@ -34,10 +34,10 @@ func Stream() Operation {
 	}
 }
 
-// streams serves Stream.
+// streamHandler is the HTTP handler of that endpoint.
 type streams struct {
 	events *Events
-	topics map[string]*topic
+	topics map[string]*topic // by the name of the event type
 	open   atomic.Int32
 }
 
@@ -83,6 +83,7 @@ func (s *streams) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// selectTopics parses a comma-separated list of event types. An empty list selects all types, and the reset event is always included.
 func (s *streams) choose(types string) (map[string]*topic, error) {
 	if types == "" {
 		return s.topics, nil
@@ -96,7 +97,8 @@ func (s *streams) choose(types string) (map[string]*topic, error) {
 	return wanted, nil
 }
 
-// follow sends the wanted events after the one with the ID last, until send returns false.
+// sendEvents sends the wanted events that are newer than lastID, and keeps sending new events and polled values.
+// It returns when send returns false, when ctx ends, or when the event source is closed.
 func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uint64, send func(frames string) bool) {
 	var polls sync.WaitGroup
 	defer polls.Wait()
@@ -110,7 +112,7 @@ func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uin
 	}
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
-	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", last)
+	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", last) // tells the client to reconnect after 2 s, and where to resume
 	for {
 		events, arrived := s.events.after(last)
 		for _, e := range events {
@@ -130,11 +132,12 @@ func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uin
 			frames = ""
 		case frames = <-polled:
 		case <-beat.C:
-			frames = ":\n\n"
+			frames = ":\n\n" // an SSE comment, which keeps the connection open
 		}
 	}
 }
 
+// encodeFrame formats an event for SSE. If data cannot be encoded, it returns an SSE comment with the error.
 func frame(name string, data any) string {
 	text, err := json.Marshal(data)
 	if err != nil {
@@ -143,14 +146,15 @@ func frame(name string, data any) string {
 	return fmt.Sprintf("event: %s\ndata: %s\n\n", name, text)
 }
 
-// topic is a type of event. If it is polled, all streams share its latest value.
+// topic is a type of event. For a type whose value is polled, it caches the latest value, so that all streams share one poll.
 type topic struct {
 	Operation
 	mu    sync.Mutex
-	frame string
+	frame string // the encoded value; empty if the last poll failed
 	due   time.Time
 }
 
+// watch sends the topic's value to frames at the start and after each change, until ctx ends.
 func (t *topic) watch(ctx context.Context, frames chan<- string) {
 	var sent string
 	for {
@@ -171,6 +175,7 @@ func (t *topic) watch(ctx context.Context, frames chan<- string) {
 	}
 }
 
+// currentFrame returns the cached value and the time of the next poll. It polls first if the cached value has expired.
 func (t *topic) current(ctx context.Context) (string, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,13 +10,16 @@ import (
 )
 
 const (
-	// The bounds of one wait: long enough for an idle worker to report, and below the timeout of a call.
+	// The daemon may hold one status request for this long. The minimum lets an idle nginx worker report its state.
+	// The maximum stays below the client's request timeout.
 	shortestWait, longestWait = 2 * time.Second, 5 * time.Second
-	awaitInterval             = 200 * time.Millisecond
+	awaitInterval             = 200 * time.Millisecond // the pause between two requests
 )
 
-// Await asks the daemon, across its restarts, until the newest state is in force on the whole host and nothing is degraded, or
-// until maxWait has run out. It returns the last answer, with version as its BinaryVersion. Errors are those of Ask.
+// Await implements `headgate status --wait`. It polls the daemon, even across its restarts, until all processes of the host have
+// applied the newest state and nothing is degraded, or until maxWait has passed.
+//
+// It returns the last status, with BinaryVersion set to version, the caller's own version. It returns the same errors as FetchStatus.
 func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duration) (Status, error) {
 	deadline := time.Now().Add(maxWait)
 	for {
@@ -33,12 +36,13 @@ func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duratio
 	}
 }
 
-// forbidden reports that this user has no access to the socket, which no waiting changes.
+// isAccessDenied reports whether this user lacks permission for the admin socket, in which case waiting cannot help.
 func forbidden(runtimeDir string) bool {
 	_, err := os.Stat(SocketPath(runtimeDir))
 	return errors.Is(err, fs.ErrPermission)
 }
 
+// serveStatus is the daemon's side of a status request. With the parameter wait, it first waits for pending changes to be applied.
 func (a Answers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("wait") || a.Await == nil {
 		writeJSON(w, a.Status().Normal())

@@ -18,28 +18,28 @@ import (
 	"headgate/internal/socket"
 )
 
-// ErrUnreachable reports that no daemon answers on the socket.
+// ErrUnreachable means that no daemon responds on the admin socket, the Unix socket through which CLI commands reach the daemon.
 var ErrUnreachable = errors.New("no headgate daemon answers")
 
-// ErrRefused reports that a daemon answered, and could not do what it was asked for.
+// ErrRefused means that the daemon responded with an error.
 var ErrRefused = errors.New("the daemon cannot answer")
 
-// maxAnswerBytes bounds what Ask reads: a hundred thousand problems still fit.
+// maxResponseBytes limits the size of a response. It is enough for a status with 100,000 problems.
 const maxAnswerBytes = 64 << 20
 
-// Request is a call of the daemon.
+// Request is an HTTP request to the daemon.
 type Request struct {
-	Method string // "" is GET
-	Path   string // with its query
-	Alias  string // the path at which a daemon of 0.1 answers, unless that is Path below /v1
+	Method string // GET if empty
+	Path   string // including the query
+	Alias  string // the path for a daemon of release 0.1; "/v1" + Path if empty
 	Header http.Header
-	Body   any // sent as JSON, unless it is nil or api.YAML
-	// Timeout is 10 s for GET and a minute for other methods, if it is 0.
+	Body   any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
+	// Timeout defaults to 10 s for GET, and to one minute for other methods.
 	Timeout time.Duration
 }
 
-// Call calls the operation at r.Path below /api/v1 over the admin socket, and decodes the answer. The error wraps ErrUnreachable
-// or ErrRefused.
+// Call sends a request for "/api/v1" + r.Path over the admin socket, and decodes the JSON body into response. If the daemon is too old
+// for that API, it tries r.Alias. The error of a failed request wraps ErrUnreachable or ErrRefused.
 func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
 	path := r.Path
 	r.Path = api.Prefix + path
@@ -57,8 +57,8 @@ func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
 	return nil
 }
 
-// Ask gets the status of the daemon, by the path that all releases serve. The error wraps ErrUnreachable if there is no daemon, or
-// the caller has no access to it.
+// FetchStatus returns the daemon's status. It uses a path that all releases serve.
+// The error wraps ErrUnreachable if no daemon runs, or if the caller may not open the socket.
 func Ask(ctx context.Context, runtimeDir string) (Status, error) {
 	return askStatus(ctx, runtimeDir, "/v1/status")
 }
@@ -76,12 +76,13 @@ func askStatus(ctx context.Context, runtimeDir, path string) (s Status, err erro
 	return s, nil
 }
 
-// AskApplied gets what `headgate diff` compares with: a summary of the applied state, or with a pointer that one object.
+// FetchApplied returns the state that the daemon has applied, for `headgate diff`. pointer is the name of one object of that state,
+// such as "host/shop.example.com". If it is empty, the result is a summary of all objects.
 func AskApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, error) {
 	return Send(ctx, runtimeDir, Request{Path: "/v1/applied?pointer=" + url.QueryEscape(pointer)})
 }
 
-// Send is Call for a path outside the API. It returns the body of the answer.
+// Send sends a request for exactly r.Path, without the API's prefix, and returns the undecoded response body.
 func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 	content, raw := r.Body.(api.YAML)
 	if !raw && r.Body != nil {
@@ -110,19 +111,19 @@ func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 			refused.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
 		}
 		return nil, apiRefusal{refusal(printable(refused.Error())), &refused}
-	case status == http.StatusNotFound:
+	case status == http.StatusNotFound: // a 404 that is not JSON comes from a daemon that lacks this path
 		return nil, errTooOld
 	}
 	return nil, fmt.Errorf("%w: %s", ErrRefused, OneLine(strings.TrimSpace(string(body))))
 }
 
-// refusal is an ErrRefused in the daemon's own words.
+// refusal is an error that matches ErrRefused, but prints only its own message.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
 func (refusal) Unwrap() error   { return ErrRefused }
 
-// apiRefusal is a refusal from which errors.As also gets the *api.Error, for a caller that needs the HTTP status.
+// apiRefusal is a refusal that also wraps the *api.Error, so that a caller can get the HTTP status with errors.As.
 type apiRefusal struct {
 	refusal
 	cause *api.Error
@@ -132,7 +133,7 @@ func (r apiRefusal) Unwrap() []error { return []error{r.refusal, r.cause} }
 
 const errTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
 
-// advice says what to do when nobody answers on path.
+// explainUnreachable returns the likely reason why a connection to the socket at path failed, with advice.
 func advice(err error, path string) string {
 	if errors.Is(err, fs.ErrNotExist) {
 		if pid := socket.Holder(lockPath(path)); pid != "" {

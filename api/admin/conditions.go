@@ -12,11 +12,14 @@ import (
 	"headgate/internal/shell"
 )
 
-// crashShownFor is how long the crash of a worker remains a condition. The counter stays after that.
+// crashShownFor is how long the status reports the crash of an nginx worker as a condition. The crash counter is not reset afterwards.
 const crashShownFor = 10 * time.Minute
 
-// AllConditions returns everything that needs attention: the conditions that follow from the fields of the status, and those in
-// s.Conditions. A command therefore gets typed conditions even from a daemon of an older release, which sends only the fields.
+// AllConditions returns all conditions of the host. A condition is a fault that needs attention, with a code, a message and a remedy.
+// Some conditions also lower the host's health grade, which can move its virtual IP addresses to a healthier host.
+//
+// The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates.
+// The CLI therefore gets conditions even from a daemon of an older release, which sends only those other fields.
 func (s Status) AllConditions() health.List {
 	type key struct {
 		code    health.Code
@@ -35,7 +38,8 @@ func (s Status) AllConditions() health.List {
 	return append(derived, s.Conditions...).Sorted()
 }
 
-// Degraded returns one line for each condition that keeps the host from doing its own work. `headgate status` exits with 1 if there is any.
+// Degraded returns the message of each condition that keeps the host from working correctly.
+// `headgate status` exits with 1 if there are any.
 func (s Status) Degraded() (lines []string) {
 	for _, c := range s.AllConditions().Degrading() {
 		lines = append(lines, OneLine(c.Message))
@@ -55,6 +59,7 @@ func (s Status) proxyConditions() (list health.List) {
 	}
 	if s.Error != "" {
 		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
+		// An outdated proxy lowers the grade, unless overload is the cause. The load would follow the traffic to the next host.
 		if s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
 			c = c.LoweringGrade(s.Error)
 		}
@@ -169,7 +174,7 @@ func (g Group) conditions() (list health.List) {
 	return list
 }
 
-// conditionMetrics read a status that Normal has completed.
+// conditionMetrics defines the metrics about conditions. They need a status whose Conditions and State are already filled in.
 func conditionMetrics() metric.Table[Status] {
 	byCode := func(s Status, emit metric.Emit) {
 		for code, count := range s.Conditions.CountByCode() {

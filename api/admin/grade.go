@@ -15,8 +15,9 @@ import (
 	"headgate/vip/served"
 )
 
-// Assess derives the health grade from the conditions. Only facts about the host count. Problems of objects, failing pods and
-// overload do not, because they would follow the traffic to the next host.
+// Assess computes the host's health grade, which decides which host of a group gets the virtual IP addresses (VIPs).
+// Only faults of the host itself lower the grade. Invalid Kubernetes objects, failing pods and overload do not, because another host
+// would have the same trouble after a failover.
 func (s Status) Assess() grade.Assessment {
 	a := grade.Healthy()
 	for _, c := range s.AllConditions() {
@@ -27,12 +28,14 @@ func (s Status) Assess() grade.Assessment {
 	return a
 }
 
-// Failing is true from the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
+// Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, seconds
+// before Healthy changes. That is safe, because the process that manages VIPs has its own delay before it moves them.
 func (s Source) Failing() bool {
 	return (s.Error != "" || s.Synced && !s.Healthy) && !s.PreviousKubeconfig
 }
 
-// overloaded reports that clients or tenants have used up something that the proxy needs to accept a new state.
+// overloaded reports whether a resource other than the disk, such as connections, is short. That can keep the proxy from accepting
+// updates.
 func (s Status) overloaded() bool {
 	return slices.ContainsFunc(s.Resources, func(r Resource) bool { return r.Kind != "disk" && r.State != ResourceOK })
 }
@@ -53,7 +56,8 @@ func (s Status) fullDisk() (disk Resource, full bool) {
 	return disk, disk.Limit > 0 && 100*(disk.Used-temporary) >= fullPercent*disk.Limit
 }
 
-// GradePath is where the VIP process posts the GradeReport that it has. The daemon responds once its own differs, or after GradeWait.
+// GradePath is the daemon's long-polling endpoint for the grade. The VIP process posts the last GradeReport that it received.
+// The daemon responds as soon as its current report differs, or after GradeWait.
 const GradePath = "/v1/grade"
 
 const (
@@ -68,19 +72,20 @@ const (
 // GradeReport is what the daemon tells the VIP process about the health of the host.
 type GradeReport struct {
 	Assessment grade.Assessment `json:"assessment"`
-	// Preparing is set while the proxy is being reloaded with other listeners, and while a new host does not know which files it needs.
+	// Preparing is true while the host is not ready for VIPs yet: the proxy is being reloaded with new listeners, or a new host has not
+	// yet learned which files, such as plugins, the other hosts have.
 	Preparing bool `json:"preparing,omitempty"`
-	// Serves describes the state in the proxy. A host without a group leaves it out.
+	// Serves summarizes the state in the proxy, so that hosts can compare their states. It is empty if the host is not in a group.
 	Serves served.Summary `json:"serves,omitzero"`
 }
 
-// Equal reports whether two reports say the same.
+// Equal reports whether both reports have the same content.
 func (r GradeReport) Equal(other GradeReport) bool {
 	return r.Preparing == other.Preparing && r.Serves == other.Serves && r.Assessment.Equal(other.Assessment)
 }
 
-// AwaitGrade returns the daemon's report once it differs from known, or after GradeWait. A daemon of an older release does not grade its
-// host: the result is then current, and comes at once.
+// AwaitGrade returns the daemon's report as soon as it differs from known, or after GradeWait.
+// A daemon of an older release has no grade. In that case, AwaitGrade immediately returns a healthy report.
 func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (GradeReport, error) {
 	var report GradeReport
 	body, err := json.Marshal(known)

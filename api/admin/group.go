@@ -6,15 +6,20 @@ import (
 	"headgate/internal/metric"
 )
 
-// Group is what this host knows of the other hosts of its group. Only Lacks makes this host degraded.
+// Group is the part of the status about the other edge hosts with which this host forms a high-availability group.
+// Only missing files (Lacks) make this host degraded.
 type Group struct {
-	// Compared counts the other hosts that have told their version and state.
-	Compared    int                    `json:"compared"`
-	Differences []drift.Difference     `json:"differences,omitempty"`
+	// Compared is the number of other hosts that have reported their version and state for comparison.
+	Compared int `json:"compared"`
+	// Differences lists where those hosts differ from this host, for example in their configuration.
+	Differences []drift.Difference `json:"differences,omitempty"`
+	// Replication describes the exchange of rate limit counters and sessions with the other hosts.
 	Replication replication.Statistics `json:"replication"`
-	// Lacks names the files that the group had when this host was set up, and that this host has not got yet. Example: "plugin tenant.lua".
+	// Lacks lists the files that the other hosts had when this host was set up, and that are still missing here.
+	// An example is "plugin tenant.lua".
 	Lacks []string `json:"lacks,omitempty"`
-	// LacksUnknown is set until a new host has learned which files the group has. It takes no VIP from a healthy host before that.
+	// LacksUnknown is true until a new host has learned which files the other hosts have.
+	// Until then, it does not take a virtual IP address from a healthy host.
 	LacksUnknown bool `json:"-"`
 }
 

@@ -18,7 +18,7 @@ import (
 	"headgate/internal/socket"
 )
 
-// maxCertificates bounds the series of certificate expiry: those that expire first are reported.
+// maxCertificates limits the number of time series about certificates. The certificates that expire first are reported.
 const maxCertificates = 200
 
 // Metrics are the Prometheus metrics of a daemon. All but the histograms are derived from a Status at each scrape, so the two always agree.
@@ -26,15 +26,15 @@ type Metrics struct {
 	registry  *prometheus.Registry
 	build     *metric.Buckets
 	push      *metric.Buckets
-	ask       func(context.Context) ([]byte, error) // see Follow; may be nil
-	included  []func(context.Context) Collector
-	ofHost    []func(context.Context) Collector
-	translate Translator // see Translate; may be nil
+	ask       func(context.Context) ([]byte, error) // fetches nginx's metrics; may be nil
+	included  []func(context.Context) Collector     // more metrics for every scrape
+	ofHost    []func(context.Context) Collector     // more metrics only for /metrics/host
+	translate Translator                            // repeats nginx's metrics under other names; may be nil
 
 	exemplars Exemplars
 }
 
-// NewMetrics makes a registry of its own. status is called for each scrape.
+// NewMetrics creates the metrics in a new registry. status is called on each scrape.
 func NewMetrics(status func() Status) *Metrics {
 	m := &Metrics{registry: prometheus.NewRegistry(), build: metric.NewBuckets(0.0005, 13), push: metric.NewBuckets(0.0002, 14)}
 	m.registry.MustRegister(
@@ -44,18 +44,18 @@ func NewMetrics(status func() Status) *Metrics {
 	return m
 }
 
-// ObserveBuild notes how long one build took.
+// ObserveBuild records how long it took to turn the Kubernetes objects into the proxy's state.
 func (m *Metrics) ObserveBuild(d time.Duration) { m.build.Observe(d.Seconds()) }
 
-// ObservePush notes how long one acknowledged push took.
+// ObservePush records how long it took to send an update to nginx and get its acknowledgement.
 func (m *Metrics) ObservePush(d time.Duration) {
 	m.push.Observe(d.Seconds())
 }
 
-// Gatherer gives the registry to read.
+// Gatherer returns the registry with the daemon's own metrics.
 func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
 
-// Serve answers GET /metrics and GET /metrics/host on l until ctx ends, and nothing else.
+// Serve serves two paths on l until ctx ends: /metrics for the daemon and nginx, and /metrics/host for all of headgate's processes.
 func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", m.answer)
@@ -63,6 +63,7 @@ func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 	return socket.Serve(ctx, l, mux)
 }
 
+// statusMetrics returns all metrics that are derived from a Status, including their aliases.
 func metricList() metric.Table[Status] {
 	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics(),
 		conditionMetrics())
@@ -74,7 +75,8 @@ func metricList() metric.Table[Status] {
 	return list
 }
 
-// formerName is the name that a metric had in releases 0.1 and 0.2, and still has as an alias; "" if it was not renamed.
+// formerName returns the name that a metric had in releases 0.1 and 0.2, which is still exported as an alias.
+// It returns "" if the metric was not renamed.
 func formerName(name string) string {
 	switch rest := strings.TrimPrefix(name, "headgate_nginx_"); rest {
 	case "reloads_total", "workers", "restarts_total", "reachable":
@@ -343,10 +345,10 @@ func unitsUp(s Status, emit metric.Emit) {
 	}
 }
 
-// MetricDoc describes one metric of ours for the reference page.
+// MetricDoc describes one metric for the reference documentation.
 type MetricDoc = metric.Doc
 
-// MetricDocs lists the metrics of the daemon, sorted by name; those of the Go runtime and the process are not in it.
+// MetricDocs lists the daemon's metrics, sorted by name. It omits the standard metrics of the Go runtime and the process.
 func MetricDocs() []MetricDoc {
 	docs := slices.Concat(metricList().Docs(), durationMetrics().Docs(), proxyUpMetric().Docs())
 	slices.SortFunc(docs, func(a, b MetricDoc) int { return strings.Compare(a.Name, b.Name) })

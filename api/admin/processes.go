@@ -7,20 +7,21 @@ import (
 	"headgate/internal/health"
 )
 
-// Process is what the daemon found when it asked the VIP process or the stream process.
+// Process is the status of a helper process, as the daemon last queried it. There are two such processes: the VIP process manages
+// virtual IP addresses, and the stream process proxies TCP and TLS connections.
 type Process struct {
 	PID int `json:"pid,omitempty"`
-	// Version is "" if the process is of a release that does not report it.
+	// Version is empty if the process is from release 0.2 or older, which does not report it.
 	Version string `json:"version,omitempty"`
-	// Error says why it does not answer; "" if it does.
+	// Error explains why the process does not respond. It is empty if the process responds.
 	Error string `json:"error,omitempty"`
-	// Faults say what it should serve on this host, and does not. Status.Conditions has the same faults with their codes.
+	// Faults describes what the process fails to serve on this host. Status.Conditions lists the same faults with their codes.
 	Faults []string `json:"faults,omitempty"`
-	// ChangedKeys are the keys of the configuration that wait for a restart of the process. Status.PendingRestart shows them.
+	// ChangedKeys lists the changed configuration keys that take effect only when the process restarts. Status.PendingRestart shows them.
 	ChangedKeys []string `json:"-"`
 }
 
-// processConditions describes the installed binary and the processes beside the daemon.
+// processConditions reports helper processes that do not respond, and processes whose version is outdated after an upgrade.
 func (s Status) processConditions() (list health.List) {
 	if s.BinaryVersion != "" && s.BinaryVersion != s.Version {
 		list.Add(health.DaemonOutdated, "the daemon is version %s, and this binary is %s: finish the installation of the package, "+
@@ -38,7 +39,7 @@ func (s Status) processConditions() (list health.List) {
 	return slices.Concat(list, s.conditionsOf(s.VIPProcess, vip), s.conditionsOf(s.StreamProcess, stream))
 }
 
-// processKind holds what differs between the conditions of the VIP process and those of the stream process.
+// processKind holds the texts and the code in which the conditions of the two helper processes differ.
 type processKind struct {
 	name, unit                   string
 	unreachable                  health.Code

@@ -27,23 +27,26 @@ const (
 	proxyPrefix = proxymetrics.Prefix
 	proxyUp     = proxyPrefix + "up"
 	proxyUpHelp = "1 if the proxy reported its metrics for this scrape; otherwise only those of the daemon are included."
-	// proxyTimeout is below the 10 s that Prometheus gives a scrape by default. The client of the control socket has the same limit.
+	// proxyTimeout limits the request for nginx's metrics. It is below Prometheus's default scrape timeout of 10 s.
+	// The client of nginx's control socket has the same limit.
 	proxyTimeout = 5 * time.Second
-	// maxParsedBytes are the metrics of about 4,000 routes. To parse and encode those of 20,000 takes longer than a scrape may.
+	// maxParsedBytes is the largest metrics text that is parsed, which is enough for about 4,000 routes. Larger text is passed on
+	// unparsed, because parsing and encoding the metrics of 20,000 routes would exceed the scrape timeout.
 	maxParsedBytes = 16 << 20
 )
 
-// Follow adds the metrics of the proxy to each scrape. ask returns what proxymetrics.Parse reads. It must be called before Serve.
-func (m *Metrics) Follow(ask func(context.Context) ([]byte, error)) { m.ask = ask }
+// IncludeProxy adds the metrics of the proxy (nginx) to each scrape. fetch must return the proxy's compact report, in the format that
+// proxymetrics.Parse reads. Call IncludeProxy before Serve.
+func (m *Metrics) Follow(fetch func(context.Context) ([]byte, error)) { m.ask = fetch }
 
 // Collector is a set of metrics.
 type Collector = prometheus.Collector
 
-// Include has each scrape include the metrics that ask returns for it; nil means none. It must be called before Serve.
+// Include adds more metrics. collect is called on each scrape, and may return nil. Call Include before Serve.
 func (m *Metrics) Include(ask func(context.Context) Collector) { m.included = append(m.included, ask) }
 
-// IncludeForHost is Include for metrics that another process also serves itself. Only AnswerForHost has them, so that a Prometheus
-// that scrapes both processes counts nothing twice.
+// IncludeForHost is like Include, for metrics that another process also serves on its own port. Only ServeHostScrape includes them, so
+// that a Prometheus that scrapes both processes does not count them twice.
 func (m *Metrics) IncludeForHost(ask func(context.Context) Collector) {
 	m.ofHost = append(m.ofHost, ask)
 }
@@ -51,18 +54,19 @@ func (m *Metrics) IncludeForHost(ask func(context.Context) Collector) {
 // Translator writes the proxy's metrics a second time, under other names. The report is empty if the proxy gave none.
 type Translator func(*proxymetrics.Writer, proxymetrics.Report)
 
-// Translate has each scrape include what translate writes. It must be called before Serve.
+// SetTranslator adds the output of translate to each scrape. Call it before Serve.
 func (m *Metrics) Translate(translate Translator) { m.translate = translate }
 
-// answer serves one scrape of the daemon and the proxy.
+// serveDaemonScrape responds with the metrics of the daemon and the proxy.
 func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) { m.answerWith(w, r, m.included) }
 
-// AnswerForHost serves one scrape of all units of the host.
+// ServeHostScrape responds with the metrics of all of headgate's processes on this host.
 func (m *Metrics) AnswerForHost(w http.ResponseWriter, r *http.Request) {
 	m.answerWith(w, r, slices.Concat(m.included, m.ofHost))
 }
 
-// answerWith asks all processes at the same time: the waits for those that hang must not add up to the time-out of the scrape.
+// serveScrape queries all processes concurrently, so that the timeouts of several hung processes cannot add up and exceed the scrape
+// timeout.
 func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
 	ctx := r.Context()
 	gatherers := make(prometheus.Gatherers, 1+len(included))
@@ -83,7 +87,7 @@ func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []
 	if !m.wantsTextFormat(r) {
 		if expanded, ok := m.expandToFamilies(report); ok {
 			m.exemplars.attach(expanded)
-			// What is wrong with one family must not hide the others.
+			// An invalid metric family must not hide the other families.
 			options := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}
 			promhttp.HandlerFor(append(gatherers, gathered(expanded, nil)), options).ServeHTTP(w, r)
 			return
@@ -115,7 +119,8 @@ func acceptsGzip(header string) bool {
 	return false
 }
 
-// streamText responds in the text format. The series of routes are written as they are expanded, and are never in memory together.
+// streamText responds in Prometheus's text format. It writes each route's series as soon as it has expanded them from the compact
+// report, so that the series of all routes are never in memory at once.
 func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, report proxymetrics.Report) {
 	w.Header().Set("Content-Type", string(expfmt.NewFormat(expfmt.TypeTextPlain)))
 	buffered := bufio.NewWriterSize(w, 64<<10) // net/http would make a system call for every 4 KiB
@@ -128,7 +133,7 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prom
 		defer func() { _ = packed.Close() }()
 		out = packed
 	}
-	// What is wrong with one family must not hide the others, and a write fails only if the client has gone.
+	// Errors are ignored: an invalid metric family must not hide the others, and a write fails only if the client is gone.
 	families, _ := daemon.Gather()
 	for _, f := range families {
 		_, _ = expfmt.MetricFamilyToText(out, f)
@@ -136,7 +141,8 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prom
 	m.expand(out, report)
 }
 
-// expand writes the text that was too large to parse, the series of routes and upstreams, and the translation.
+// expandReport writes the parts of the report that queryProxy has not parsed: text above maxParsedBytes, the series of routes and
+// upstreams, and the translator's output.
 func (m *Metrics) expand(out io.Writer, report proxymetrics.Report) {
 	if len(report.Text) > maxParsedBytes {
 		_, _ = out.Write(report.Text)
@@ -149,7 +155,8 @@ func (m *Metrics) expand(out io.Writer, report proxymetrics.Report) {
 	samples.Flush()
 }
 
-// expandToFamilies is for the formats that only Prometheus's library can encode. It reports false if the site is too large for that.
+// expandToFamilies expands the report and parses the result, which the Prometheus library needs for protobuf and OpenMetrics.
+// It returns false if the result exceeds maxParsedBytes or is invalid.
 func (m *Metrics) expandToFamilies(report proxymetrics.Report) ([]*dto.MetricFamily, bool) {
 	var size byteCounter
 	if m.expand(&size, report); size > maxParsedBytes {
@@ -168,8 +175,8 @@ func (c *byteCounter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// askProxy returns the proxy's report, and the families of its text with headgate_proxy_up. That metric is 0, and the report is empty,
-// if the proxy gives no valid response.
+// queryProxy fetches the proxy's report. It also returns the metric families parsed from the report's text, plus headgate_proxy_up.
+// If the proxy sends no valid response, that metric is 0 and the report is empty.
 func (m *Metrics) askProxy(ctx context.Context) (families []*dto.MetricFamily, report proxymetrics.Report) {
 	if m.ask == nil {
 		return nil, report
@@ -201,7 +208,7 @@ func upFamily(up float64) *dto.MetricFamily {
 	return families[0]
 }
 
-// parse parses the proxy's metrics, and refuses names without the prefix.
+// parseFamilies parses metrics in the text format. It rejects names without the prefix, and headgate_proxy_up, which the daemon sets.
 func parse(text []byte, prefix string) ([]*dto.MetricFamily, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	byName, err := parser.TextToMetricFamilies(bytes.NewReader(text))
