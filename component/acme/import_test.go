@@ -19,7 +19,10 @@ import (
 	"headgate/gateway/pki"
 )
 
-// signer is a CA that needs no protocol.
+// These tests import certificates that another program has obtained into the ACME store, from which they are served and later renewed.
+// The dates in the expectations count from issuedAt, which is 2027-01-01.
+
+// signer is a test CA that signs certificates directly, without ACME.
 type signer struct {
 	root *x509.Certificate
 	key  crypto.Signer
@@ -44,7 +47,7 @@ func (s signer) issue(from time.Time, lifetime time.Duration, names ...string) I
 	return s.sign(x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.Add(lifetime)})
 }
 
-// loneHost returns a host that does not run, and whose clock the test sets through now.
+// loneHost returns the scheduler of a single gateway host, without starting it. The test controls its clock through now.
 func loneHost(dir, ca string, now *time.Time) *scheduler {
 	m := New(Config{
 		ACME: config.ACME{CA: ca}, Host: "a", Dir: dir, Now: func() time.Time { return *now }, Log: slog.New(slog.DiscardHandler),
@@ -52,7 +55,7 @@ func loneHost(dir, ca string, now *time.Time) *scheduler {
 	return &scheduler{Manager: m, locks: map[string]seenLock{}}
 }
 
-// finishOrder plays an order at the configured CA. It fails if the certificate is empty.
+// finishOrder stores the result of an ACME order without contacting a CA. An empty certificate simulates a failed order.
 func (s *scheduler) finishOrder(ctx context.Context, name string, certificate ImportRequest) {
 	r, _ := s.store.Edit(name, func(r *replica.Record) error {
 		r.State.Ordering = s.cfg.Host
@@ -82,7 +85,7 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	now := issuedAt.Add(10 * day)
 	s := loneHost(t.TempDir(), theCA, &now)
 	s.Want([]claim.Order{{Name: "a.test"}})
-	s.finishOrder(t.Context(), "a.test", ImportRequest{}) // DNS still points at the previous gateway
+	s.finishOrder(t.Context(), "a.test", ImportRequest{}) // this order fails, as if DNS still pointed at the previous gateway
 	result := mustImport(t, s, newSigner("old").issue(issuedAt, 90*day, "a.test", "*.a.test", "b.test"))
 	if got := result.Outcome(); got != "imported=[*.a.test a.test b.test]" {
 		t.Errorf("the outcome is %s", got)
@@ -135,7 +138,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	s.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
 	for _, c := range []struct {
 		request ImportRequest
-		skipped string
+		skipped string // a part of the reason for skipping the import; "" if it must succeed
 	}{
 		{first, ""},
 		{first, "this certificate already"},
@@ -238,7 +241,7 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	}
 }
 
-// Such a chain comes about when the root, or last year's intermediate, is appended by mistake. It must not replace a working one.
+// A chain has the wrong issuer if the root, or last year's intermediate, was appended by mistake. Clients would reject such a chain.
 func TestAChainWithTheWrongIssuerIsRefused(t *testing.T) {
 	now := issuedAt
 	s := loneHost(t.TempDir(), theCA, &now)

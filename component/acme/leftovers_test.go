@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Turning ACME off must not break HTTPS. The configuration in this test leaves ACME off. If certificates are stored on disk, the
+// component must still offer them as Secrets through its Layer, but must run no task that could order.
 func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	host := &component.Host{Log: slog.New(slog.DiscardHandler)}
 	host.Paths.ACME = t.TempDir()
@@ -24,6 +26,6 @@ func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	}
 	objects, complete := off.Layer.Over(&snapshot.Snapshot{})
 	if !complete || len(objects.Secrets) != 1 || objects.Secrets[0].Key != claim.IssuedKey("a.test") {
-		t.Errorf("the layer adds %d Secrets (complete: %t), want that of a.test", len(objects.Secrets), complete)
+		t.Errorf("the layer adds %d Secrets (complete: %t), want only the Secret of a.test", len(objects.Secrets), complete)
 	}
 }

@@ -21,7 +21,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The hosts of a site: one of an Ingress, one of a listener with that host name, and one of a route on a listener for many names.
+// The test serves three host names: one from an Ingress, one from a Gateway listener for exactly that name, and one from an HTTPRoute
+// on a listener for many names.
 const (
 	ingressHost  model.HostName = "ingress.apps.example"
 	listenerHost model.HostName = "listener.apps.example"
@@ -31,9 +32,10 @@ const (
 
 var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
 
-// site joins the real store of certificates to the real builder. The test plays the CAs, the administrator and the clock.
+// site connects the real ACME certificate store to the real builder of the proxy's configuration. The test acts as the CAs, the
+// administrator and the clock.
 type site struct {
-	world   *composetest.World
+	world   *composetest.World // the Kubernetes objects
 	builder *compose.Builder
 	host    *scheduler
 	now     time.Time
@@ -42,10 +44,11 @@ type site struct {
 	trusted, untrusted signer
 	// secrets has the certificate in each host's Secret, if the host references it.
 	secrets map[model.HostName]*x509.Certificate
-	// references says which hosts name a Secret, and granted whether the Gateways may read theirs.
+	// references says for which hosts the Ingress or Gateway names a Secret. granted is set while a ReferenceGrant lets the Gateways read
+	// their Secrets.
 	references map[model.HostName]bool
 	granted    bool
-	// hostnames has the field hostname of the listener of each Gateway, or "" for a listener without one.
+	// hostnames holds the YAML of each listener's hostname field, or "" for a listener without that field.
 	hostnames map[model.HostName]string
 }
 
@@ -118,7 +121,7 @@ func (s *site) applyGateway(t *rapid.T, host model.HostName) {
 		fmt.Sprintf("parentRefs: [{name: %s}], hostnames: [%[1]s], rules: [{backendRefs: [{name: app, port: 80}]}]", host))
 }
 
-// The events return the hosts that may lose their certificate through them.
+// The following methods are the random events. Each returns the hosts that may legitimately lose their certificate because of it.
 
 func (s *site) editGateways(t *rapid.T) []model.HostName {
 	s.applyGateway(t, listenerHost)
@@ -136,7 +139,7 @@ func (s *site) editIngress(t *rapid.T) []model.HostName {
 	return nil
 }
 
-// changeSettings restarts the daemon, as every key below acme requires.
+// changeSettings draws new ACME settings, and simulates the restart of the daemon that such a change requires.
 func (s *site) changeSettings(t *rapid.T) []model.HostName {
 	settings := claim.ACME{On: rapid.SampledFrom([]bool{true, true, true, false}).Draw(t, "acme.email is set")}
 	if rapid.Bool().Draw(t, "acme.domains") {
@@ -148,7 +151,7 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 	s.world.UseACME(settings)
 	s.builder = compose.New(s.world.Options)
 
-	// The store serves what it cannot save. So the test does without a disk, and hands the records over itself.
+	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
 	next := loneHost(os.DevNull, rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca"), &s.now)
 	if s.host != nil {
 		for _, r := range s.host.store.All() {
@@ -242,7 +245,7 @@ func (s *site) objects() *snapshot.Snapshot {
 
 func (s *site) build() { s.result = s.builder.Build(s.objects(), s.now) }
 
-// requireSameFromScratch makes sure that two hosts agree, although one has seen the certificates expire and the other has just started.
+// requireSameFromScratch checks that the incremental builder, which has seen all events, gives the same result as a new builder.
 func (s *site) requireSameFromScratch(t *rapid.T) {
 	fresh := compose.New(s.world.Options).Build(s.objects(), s.now)
 	if !reflect.DeepEqual(s.result.Model.Gateways.Listeners, fresh.Model.Gateways.Listeners) ||
@@ -251,7 +254,7 @@ func (s *site) requireSameFromScratch(t *rapid.T) {
 	}
 }
 
-// accepts is the view of a client.
+// clientAccepts reports whether a TLS client would accept the certificate for the host now.
 func (s *site) accepts(c *x509.Certificate, host model.HostName) bool {
 	return c != nil && c.Issuer.CommonName == "trusted" && !s.now.Before(c.NotBefore) && s.now.Before(c.NotAfter) &&
 		c.VerifyHostname(string(host)) == nil
@@ -268,7 +271,7 @@ func (s *site) validCertificate(host model.HostName) *x509.Certificate {
 	return nil
 }
 
-// servedID follows the proxy: an entry for the host itself comes first, then one for its wildcard, then the listener's own certificate.
+// servedID picks a certificate as the proxy does: first one for the exact name, then one for its wildcard, then the listener's default.
 func (s *site) servedID(host model.HostName) model.CertificateID {
 	m := s.result.Model
 	if host == ingressHost {

@@ -11,6 +11,10 @@ import (
 	"headgate/config"
 )
 
+// These tests check that slow or failing ACME orders do not block other orders. simulate provides a fake CA and a fake clock.
+// setValidation takes the CA's behaviour, the address to which the names resolve, and the names. A challenge that "stalls" stays open
+// with an error, and one that "hangs" stays open without an error. "a" and "b" are namespaces, and shop is a host name.
+
 func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {
 	simulate(t, func(_ *testing.T, w *world) {
 		w.start()
@@ -37,7 +41,7 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 	for name, c := range map[string]struct {
 		count   int
 		address string
-		lead    time.Duration // how long before the good name they are added
+		lead    time.Duration // how long before the good name the failing names are requested
 	}{
 		"added together, beyond the share of the namespace": {count: 120, address: otherAddress},
 		"which point at the gateway":                        {count: 20, address: gatewayAddress, lead: 10 * time.Second},
@@ -57,7 +61,7 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 	}
 }
 
-// idleScheduler does not run, and has no records.
+// idleScheduler returns a scheduler without certificates that is not running. Its group has one other gateway host, named b.
 func idleScheduler(t *testing.T, settings config.ACME) *scheduler {
 	t.Helper()
 	s, _ := pair(t, settings.CA, settings.CA)
@@ -65,6 +69,7 @@ func idleScheduler(t *testing.T, settings config.ACME) *scheduler {
 	return s
 }
 
+// newCandidate returns a name without a certificate that is due to be ordered. p says how likely the order is to succeed.
 func newName(name, namespace string, p prospect) candidate {
 	return candidate{&replica.Record{Name: name}, namespace, p}
 }
@@ -98,6 +103,7 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 	}
 }
 
+// Retries of failing names may use only about 100 of the 300 orders that Let's Encrypt allows, so that new names can still be ordered.
 func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: "letsencrypt", Challenge: config.HTTP01})
 	admitted := 0

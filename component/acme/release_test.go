@@ -7,6 +7,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// During a rolling upgrade, hosts with different releases replicate their ACME certificates to each other. So the requests and
+// responses that were recorded from release 0.4 must still decode, including the certificate records inside them.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/" + string(topic) + ".txt"
 	samples.DecodeExchanges[request, answer](t, file)

@@ -13,9 +13,13 @@ import (
 	"headgate/component/acme/replica"
 )
 
+// After a failed ACME order, a name waits with exponential backoff. These tests check when that backoff ends early. simulate provides a
+// fake CA and a fake clock. setValidation takes the outcome of the CA's validation, the address to which the name resolves, and the name.
+// Calling start again restarts the Manager. "a" is the namespace that requests the names.
+
 const shop, otherAddress = "shop.example.com", "198.51.100.1"
 
-// failThreeTimes leaves the name shop at the start of a pause of 16 minutes.
+// failThreeTimes lets three orders of shop fail, which starts a backoff of 16 minutes. The name resolves to address.
 func (w *world) failThreeTimes(address string) {
 	w.t.Helper()
 	w.start()
@@ -80,13 +84,14 @@ func TestEarlyRetriesKeepToTheLimitOfFailedValidations(t *testing.T) {
 			}
 			w.pass(time.Minute)
 		}
-		// The CA allows five at once, and then one every twelve minutes.
+		// The limit is five failed validations at once, and then one every twelve minutes.
 		if orders := w.ordersOf(shop); len(orders) != 7 || orders[5].Sub(orders[0]) < 12*time.Minute {
 			t.Errorf("orders in half an hour: %v, want 7", orders)
 		}
 	})
 }
 
+// A name whose DNS address changes every minute, as with a CDN, gets only a few early retries. Pointing it at the gateway still counts.
 func TestRotatingAddressesAreNotFollowedForEver(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start()
@@ -96,7 +101,7 @@ func TestRotatingAddressesAreNotFollowedForEver(t *testing.T) {
 			w.pass(time.Minute)
 		}
 		if failures := w.store.Get(shop).State.Failures; failures < 4 {
-			t.Errorf("after two hours, the pauses have grown only %d times", failures)
+			t.Errorf("after two hours, the backoff has grown only %d times", failures)
 		}
 		w.set(passes, gatewayAddress, shop)
 		w.pass(30 * time.Second)
@@ -121,7 +126,8 @@ func TestNoChangeOverridesRetryAfter(t *testing.T) {
 	})
 }
 
-// A host of release 0.3 removes the circumstances from each record that it gets.
+// A failure is stored with its circumstances: the settings and DNS addresses at that time. A host of release 0.3 drops these fields
+// when it replicates the record. Their absence must not look like a change that justifies an early retry.
 func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.failThreeTimes(gatewayAddress)

@@ -19,7 +19,7 @@ const day = 24 * time.Hour
 
 var issuedAt = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// issued is a record with a certificate of 90 days, which host a has ordered.
+// issuedRecord returns the stored record of a.test, with a 90-day certificate that the gateway host "a" ordered at issuedAt.
 func issued(t *testing.T, state replica.State) *replica.Record {
 	t.Helper()
 	key, keyPEM := newKey()
@@ -34,24 +34,25 @@ func issued(t *testing.T, state replica.State) *replica.Record {
 	return r
 }
 
+// Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
 func TestWhenACertificateIsDue(t *testing.T) {
-	of := issuedAt.Unix()
+	of := issuedAt.Unix() // RenewAt only applies if RenewFor is this number
 	for _, c := range []struct {
-		name, ca string
+		name, ca string // ca is the CA of host b, if it differs from the issuer
 		hearsA   bool
 		state    replica.State
-		want     time.Duration
+		want     time.Duration // the certificate's age when it becomes due; 0 means at once, and -1 never
 	}{
-		{name: "at two thirds", hearsA: true, want: 60 * day},
-		{name: "later on the side of a partition that did not order it", want: 60*day + 12*time.Hour},
-		{name: "but before its end", state: replica.State{Of: of, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
-		{name: "as the CA advises", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
-		{name: "advice for an earlier certificate", hearsA: true, state: replica.State{Of: of - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
-		{name: "advice that would never end", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(-day)}, want: leastLife},
-		{name: "after the pause", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedAt: "https://ca.test"}, want: 61 * day},
-		{name: "with another CA, whatever the last one said", ca: "staging", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedAt: "https://ca.test"}},
-		{name: "the host that ordered has left", state: replica.State{Of: of, Forced: true, Ordering: "a"}},
-		{name: "never while a member orders", hearsA: true, state: replica.State{Ordering: "a"}, want: -1},
+		{name: "after two thirds of the lifetime", hearsA: true, want: 60 * day},
+		{name: "12 hours later if a is unreachable and may renew too", want: 60*day + 12*time.Hour},
+		{name: "that delay is at most half of the remaining time", state: replica.State{Of: of, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
+		{name: "at the time that the CA suggests", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
+		{name: "the time for an earlier certificate is ignored", hearsA: true, state: replica.State{Of: of - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
+		{name: "a suggested time in the past causes no loop", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(-day)}, want: leastLife},
+		{name: "after the backoff of a failure", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedAt: "https://ca.test"}, want: 61 * day},
+		{name: "a new CA ends the backoff", ca: "staging", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedAt: "https://ca.test"}},
+		{name: "the order of an unreachable host is taken over", state: replica.State{Of: of, Forced: true, Ordering: "a"}},
+		{name: "never while a is ordering", hearsA: true, state: replica.State{Ordering: "a"}, want: -1},
 	} {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", began: time.Now(), known: map[string]*member{"a": {heard: c.hearsA, agrees: c.hearsA}}}}, locks: map[string]seenLock{}}
@@ -71,9 +72,9 @@ func TestPausesAfterFailures(t *testing.T) {
 	leaf := issued(t, replica.State{}).Leaf()
 	for _, c := range []struct {
 		failure  failure
-		failures int
+		failures int // the number of consecutive failures
 		left     time.Duration
-		want     time.Duration
+		want     time.Duration // the delay before the next attempt
 	}{
 		{refusal(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
 		{refusal(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},

@@ -9,6 +9,8 @@ import (
 	"headgate/config"
 )
 
+// The fake CA allows 10 new certificates per week for each registered domain, and a namespace may use four fifths of the available
+// certificates. So "previews" gets 8 for example.com, and "shop" still gets a certificate. Renewals and other domains are not limited.
 func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.settings.CertificatesPerDomain = 10
@@ -33,7 +35,7 @@ func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 		}
 
 		w.stop()
-		w.pass(2 * domainPeriod / 10) // two certificates come back, and one of them goes to the reserve
+		w.pass(2 * domainPeriod / 10) // the CA's limit refills by two certificates, of which one stays reserved for other namespaces
 		w.start()
 		w.pass(time.Minute)
 		w.expect("pr08.apps.example.com", Valid)
@@ -41,6 +43,7 @@ func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 	})
 }
 
+// Three namespaces each request 60 names below one registered domain. Only Let's Encrypt's production CA has a default limit, of 50.
 func TestSharesOfARegisteredDomain(t *testing.T) {
 	for ca, want := range map[string][3]int{"letsencrypt": {40, 8, 2}, "staging": {60, 60, 60}, theCA: {60, 60, 60}} {
 		s := idleScheduler(t, config.ACME{CA: ca, OrdersPerNamespace: 100})
@@ -61,6 +64,7 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 	}
 }
 
+// With a quota of two orders, failed names do not block a promising name until they reach twice the quota.
 func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: theCA, OrdersPerNamespace: 2})
 	for i, name := range numbered("old%d.test", 4) {
@@ -68,7 +72,7 @@ func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 		s.store.Merge(&replica.Record{Name: name, State: failed})
 		held := map[string]string{}
 		s.withinShares([]candidate{newName(shop, "a", promising)}, time.Now(), held)
-		// The number is bounded nevertheless, because failed orders count against the account's limit, too.
+		// That upper bound exists because failed orders count against the CA's limit for the account too.
 		if isHeld := strings.Contains(held[shop], "acme.ordersPerNamespace"); isHeld != (i == 3) {
 			t.Errorf("after %d failed names: %q", i+1, held[shop])
 		}

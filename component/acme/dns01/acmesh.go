@@ -18,18 +18,20 @@ import (
 	"headgate/config"
 )
 
+// adapter is a shell script that loads acme.sh and a provider's script, and calls one function of that script.
+//
 //go:embed acmesh.sh
 var adapter string
 
-// AcmeSh is a Provider that calls the DNS scripts of an installed acme.sh. It uses nothing else of acme.sh: account, keys and orders stay
-// with headgate. It is safe for concurrent use.
+// AcmeSh is a Provider that adds the TXT records for DNS-01 with the DNS scripts of an installed acme.sh. It uses no other part of
+// acme.sh, so headgate still manages the account, keys and orders. It is safe for concurrent use.
 type AcmeSh struct {
 	settings config.AcmeSh
 	log      *slog.Logger
-	// turn has capacity 1, and is held while a script runs. Some scripts download a zone, edit it and upload it again, so two at a time
-	// would undo each other's change.
+	// lock is a mutex that supports cancellation, and is held while a script runs. Some scripts download a zone, edit it and upload it
+	// again, so two at a time would undo each other's change.
 	turn chan struct{}
-	// homes has the private folder of each record that was added. Some scripts note the record's ID there, to remove it later.
+	// homes holds the temporary home folder of each added record. Some scripts save the record's ID there, to remove the record later.
 	homes sync.Map // from Record to string
 }
 
@@ -38,10 +40,10 @@ func NewAcmeSh(settings config.AcmeSh, log *slog.Logger) *AcmeSh {
 	return &AcmeSh{settings: settings, log: log, turn: make(chan struct{}, 1)}
 }
 
-// Installation is where acme.sh and the script of the configured provider are.
+// Installation holds the paths of acme.sh and of the configured provider's script.
 type Installation struct{ Program, Script string }
 
-// FindAcmeSh locates acme.sh and the provider's script, without running either. Its errors name the key to correct.
+// FindAcmeSh locates acme.sh and the provider's script, without running either. Its errors name the setting to correct.
 func FindAcmeSh(settings config.AcmeSh) (Installation, error) {
 	program := settings.Program
 	if program == "" {
@@ -99,7 +101,7 @@ func (a *AcmeSh) inTurn(ctx context.Context, change func() error) error {
 	}
 }
 
-// call runs one function of the provider's script. What the script prints goes to the log and not into the error, which tenants read.
+// call runs one function of the provider's script. The script's output goes only to the log, because tenants can read the error.
 func (a *AcmeSh) call(ctx context.Context, function string, r Record, home string) error {
 	installed, err := FindAcmeSh(a.settings)
 	if err != nil {

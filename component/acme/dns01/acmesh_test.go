@@ -22,7 +22,8 @@ import (
 
 // These tests use a stand-in for acme.sh. test/system/acme uses the real one.
 
-// installProvider returns the settings for a provider with this script. The variable OUT names a file that the script may write.
+// installProvider installs a fake acme.sh with one DNS provider script, and returns the settings for it. The script's functions get
+// the TXT record's name as $1 and its value as $2. They may write to the file $OUT, whose path is returned as out.
 func installProvider(t *testing.T, script string) (settings config.AcmeSh, out string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -38,6 +39,7 @@ func installProvider(t *testing.T, script string) (settings config.AcmeSh, out s
 	return settings, out
 }
 
+// The script reads, changes and rewrites a "zone" file, so concurrent runs would lose changes.
 func TestAcmeShRunsOneScriptAtATime(t *testing.T) {
 	settings, out := installProvider(t, `dns_test_add() { zone=$(cat "$OUT"); sleep 0.02; echo "$zone$2" >"$OUT"; }`)
 	t.Setenv("TMPDIR", t.TempDir())
@@ -88,6 +90,7 @@ func TestParseVariables(t *testing.T) {
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %#v, %v", got, err)
 	}
+	// Each line is invalid. The word "hidden" stands for a secret, and must not appear in the error.
 	for line, want := range map[string]string{
 		"hidden":          "write NAME=value",
 		"hidden=":         "write NAME=value", // a bare token in base64

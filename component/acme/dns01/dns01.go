@@ -1,8 +1,8 @@
-// Package dns01 solves ACME's DNS-01 challenge (RFC 8555 section 8.4) for package acme. It publishes a TXT record through the configured
-// DNS provider, and waits for the record to reach the zone's name servers.
+// Package dns01 solves ACME's DNS-01 challenge (RFC 8555 section 8.4) for package acme. It publishes a TXT record through the
+// configured DNS provider, and waits for the record to reach the zone's name servers.
 //
-// That wait only advises. This host may be unable to reach the name servers, or may see an internal copy of the zone, so the CA is always
-// asked in the end.
+// A timeout of that wait does not fail the order. This host may be unable to reach the name servers, or may see an internal copy of
+// the zone, so the CA is asked to validate in any case.
 package dns01
 
 import (
@@ -65,7 +65,8 @@ func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
 	return c
 }
 
-// LongestSolve is the time that an order must allow for its Solver: for the wait, and for adding and removing the record in two places.
+// MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus adding and removing the record at up to two
+// locations.
 func LongestSolve(settings config.ACMEDNS) time.Duration {
 	return propagationTimeout(settings) + 4*changeTimeout
 }
@@ -90,7 +91,8 @@ type Solver struct {
 // NewSolver returns the Solver for one order.
 func (c *Client) NewSolver() *Solver { return &Solver{client: c} }
 
-// Present adds the record. If there are two places for it and the provider refuses both, it returns the error of the first.
+// Present adds the TXT record. Below a wildcard CNAME, there are two possible locations: the name itself and the CNAME's target.
+// Present tries them in turn, and returns the first error if both fail.
 func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 	places, err := s.client.places(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
 	if err != nil {
@@ -120,8 +122,8 @@ func (r Record) place() string {
 	return r.Name + " in the zone " + r.Zone
 }
 
-// places is locate, except that acme.sh goes on without DNS: it gets the zone from the provider's API. That helps on a host which reaches
-// the internet only through an HTTP proxy.
+// findLocations looks up where the TXT record may be written. If DNS fails, the acme.sh provider continues without a zone, because it
+// gets the zone from the provider's API. That helps on a host which reaches the internet only through an HTTP proxy.
 func (c *Client) places(ctx context.Context, name string) ([]Record, error) {
 	places, err := c.lookup.locate(ctx, name, maxAliases)
 	if _, findsZone := c.provider.(*AcmeSh); err != nil && findsZone && ctx.Err() == nil {
@@ -158,11 +160,11 @@ func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 	return nil
 }
 
-// remove gives the provider until cleanupGrace after the end of ctx.
+// remove removes a record, and keeps trying for cleanupGrace after ctx has ended.
 func (c *Client) remove(ctx context.Context, record Record) error {
 	longer, cancel := grace.After(ctx, cleanupGrace)
 	defer cancel()
-	limited, cancelTimeout := context.WithTimeout(longer, 2*changeTimeout) // acme.sh may first have to wait for its turn
+	limited, cancelTimeout := context.WithTimeout(longer, 2*changeTimeout) // acme.sh may first have to wait for another script
 	defer cancelTimeout()
 	return c.provider.Remove(limited, record)
 }

@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
-// hook is a program with the arguments of lego's provider exec.
+// hook is the path of an administrator's program that adds and removes the TXT records for ACME's DNS-01 challenge. It is called as
+// "PROGRAM present|cleanup NAME VALUE", like the "exec" provider of the ACME client lego.
 type hook string
 
 func (h hook) Add(ctx context.Context, r Record) error    { return h.run(ctx, "present", r) }
 func (h hook) Remove(ctx context.Context, r Record) error { return h.run(ctx, "cleanup", r) }
 
-// run leaves the output to the journal: it may hold credentials, and tenants read the error.
+// run calls the program. Its stderr goes to the daemon's journal instead of into the error, because it may contain credentials, and
+// tenants can read the error.
 func (h hook) run(ctx context.Context, verb string, r Record) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -29,8 +31,8 @@ func (h hook) run(ctx context.Context, verb string, r Record) error {
 	return nil
 }
 
-// command prepares a program that changes DNS. Of the daemon's environment, the program gets only what it needs to reach an API. When ctx
-// ends, the program is killed together with its children, so that no curl of a script changes the zone later.
+// command prepares a program that changes DNS. The program inherits only the environment variables that it needs to reach an API. When
+// ctx ends, its whole process group is killed, so that a child such as curl cannot change the zone later.
 func command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...) //nolint:gosec // the administrator's program; no argument is parsed by a shell
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}

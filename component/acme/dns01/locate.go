@@ -11,15 +11,17 @@ import (
 	"github.com/miekg/dns"
 )
 
+// maxAliases limits the length of a CNAME chain.
 const maxAliases = 8
 
 // plainName matches the names that may be passed to a program or an API. The target of a CNAME can be any text.
 var plainName = regexp.MustCompile(`^([a-z0-9_][a-z0-9_-]*\.)+$`)
 
-// locate returns the places where the CA would find the TXT record of a name, the best one first. The records have no value yet.
+// locate finds where the TXT record of a DNS-01 challenge can be written so that the CA sees it at name. It returns the possible
+// locations as records without a value, best first.
 //
-// A CNAME at the name delegates the challenge, so the only place is its target. A CNAME that comes from a wildcard, such as
-// "*.example.com CNAME home.dyndns.test", gives two places: the target, and the name itself, because a record there overrides the wildcard.
+// A CNAME at the name delegates the challenge, so the only location is its target. A CNAME that comes from a wildcard, such as
+// "*.example.com CNAME home.dyndns.test", gives two locations: the target, and the name itself, where a record overrides the wildcard.
 func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Record, error) {
 	target, err := l.aliasOf(ctx, name)
 	switch {
@@ -44,10 +46,11 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	case err != nil:
 		return []Record{own}, nil //nolint:nilerr // the wildcard's target is not needed
 	case atTarget[0].Zone == own.Zone:
-		// Prefer the target. While _acme-challenge.shop.example.com exists, *.example.com does not match shop.example.com (RFC 4592).
+		// Prefer the target. A record at _acme-challenge.shop.example.com would stop *.example.com from matching shop.example.com (RFC
+		// 4592), which would make the site unreachable during the order.
 		return []Record{atTarget[0], own}, nil
 	}
-	// The other zone usually belongs to somebody else, such as a CDN or a dynamic DNS service.
+	// Prefer the name itself, because the target's zone usually belongs to somebody else, such as a CDN or a dynamic DNS service.
 	return []Record{own, atTarget[0]}, nil
 }
 
@@ -63,8 +66,8 @@ func (l lookup) aliasOf(ctx context.Context, name string) (string, error) {
 	return "", nil
 }
 
-// belowWildcard reports whether the name's CNAME comes from a wildcard, and if so returns the record at the name itself. A DNS response
-// does not say that, but a wildcard gives the same target to a sibling of the name that nobody has created.
+// belowWildcard reports whether the name's CNAME comes from a wildcard, and if so returns the location at the name itself. A DNS
+// response does not reveal a wildcard, so it queries a made-up sibling name, and checks whether that has the same target.
 func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record, bool) {
 	_, parent, _ := strings.Cut(name, ".")
 	if ofSibling, err := l.aliasOf(ctx, "_headgate-probe."+parent); err != nil || ofSibling != target {
@@ -74,6 +77,7 @@ func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record,
 	return Record{Zone: zone, Name: name}, err == nil
 }
 
+// zoneOf returns the zone that contains name, by removing labels from the left until a name has an SOA record.
 func (l lookup) zoneOf(ctx context.Context, name string) (string, error) {
 	for _, start := range dns.Split(name) {
 		answer, err := l.ask(ctx, name[start:], dns.TypeSOA)

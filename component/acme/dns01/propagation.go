@@ -17,13 +17,13 @@ import (
 
 const (
 	longestPoll = 5 * time.Second
-	// silentPolls is how often in a row a name server must fail to respond before it is ignored. One failure may be a lost packet.
+	// maxMissedPolls is how many polls in a row a name server must miss before it is ignored. A single miss may be a lost packet.
 	silentPolls = 2
 )
 
-// propagationTimeout is the longest wait for a record. Name servers that take dynamic updates, and Cloudflare's, publish a record within
-// seconds, so a longer wait would only delay hosts that cannot see it. Behind acme.sh or a hook there may be a provider that rebuilds its
-// zones every ten minutes.
+// propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. RFC 2136 servers
+// and Cloudflare publish a record within seconds, so a longer wait would only delay hosts that cannot see the record. A provider
+// behind acme.sh or a hook may rebuild its zones only every ten minutes.
 func propagationTimeout(settings config.ACMEDNS) time.Duration {
 	switch {
 	case settings.PropagationTimeout != 0:
@@ -52,7 +52,7 @@ func (l lookup) await(ctx context.Context, record Record, longest time.Duration)
 	}
 }
 
-// sighting is what one name server says about a record.
+// recordStatus says whether one name server has the record.
 type sighting int
 
 const (
@@ -61,8 +61,8 @@ const (
 	present
 )
 
-// poll returns nil if every name server that responds has the record. If none responds, as behind a firewall that closes port 53, the
-// resolver must have it. silences counts for each name server the latest polls that it has not responded to.
+// poll returns nil if every name server that responds has the record. If none responds, for example because a firewall blocks port 53,
+// it checks the recursive resolver instead. missedPolls counts each name server's consecutive polls without a response.
 func (l lookup) poll(ctx context.Context, record Record, silences map[string]int) error {
 	servers := l.nameServers(ctx, record.Zone)
 	sightings := make([]sighting, len(servers))
@@ -111,7 +111,8 @@ func (l lookup) nameServers(ctx context.Context, zone string) (names []string) {
 	return names
 }
 
-// askNameServer returns the best news from the addresses of a name server. One address is enough, because this host may lack IPv6 or IPv4.
+// queryNameServer queries each address of a name server, and reports the record as present if any has it. One address is enough,
+// because this host may lack IPv6 or IPv4.
 func (l lookup) askNameServer(ctx context.Context, server string, record Record) sighting {
 	best := noResponse
 	addresses, _ := l.addresses(ctx, server) // a server without addresses does not respond

@@ -17,10 +17,10 @@ import (
 	"headgate/internal/textfile"
 )
 
-// ttl is the lifetime of a TXT record in caches, in seconds.
+// ttl is the TTL, in seconds, of the TXT records that the providers in this file create for ACME's DNS-01 challenge.
 const ttl = 60
 
-// ReadCredential reads a file that holds one word.
+// ReadCredential reads a file that holds a single token or key. Surrounding whitespace is ignored.
 func ReadCredential(path string) (string, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	if err == nil {
@@ -36,6 +36,7 @@ func ReadCredential(path string) (string, error) {
 	return words[0], nil
 }
 
+// rfc2136 is a Provider that sends dynamic DNS updates, signed with a TSIG key.
 type rfc2136 config.RFC2136
 
 func (p rfc2136) Add(ctx context.Context, r Record) error { return p.update(ctx, r, (*dns.Msg).Insert) }
@@ -54,7 +55,7 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	key := dns.CanonicalName(p.KeyName)
 	update := new(dns.Msg).SetUpdate(r.Zone)
 	change(update, []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}}})
-	const fudgeSeconds = 300
+	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
 	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
 	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
 	answer, _, err := client.ExchangeContext(ctx, update, p.Server)
@@ -64,6 +65,7 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	return err
 }
 
+// cloudflareAPI is a Provider that uses Cloudflare's REST API.
 type cloudflareAPI struct {
 	tokenFile string
 	client    *http.Client

@@ -12,8 +12,8 @@ import (
 	"unicode"
 )
 
-// shortestInWord is the length from which a value is also recognised inside a word. Shorter ones occur there by chance, as the user name
-// "ann" does in "cannot".
+// minLengthInWord is the minimum length at which a secret is redacted even inside a word. Shorter values occur inside words by chance,
+// as the user name "ann" does in "cannot".
 const shortestInWord = 4
 
 var (
@@ -86,6 +86,7 @@ func spellings(value string) []string {
 	return all
 }
 
+// mayBeSecret reports whether a word looks like a token, or is the base64 encoding of a text that contains a credential.
 func mayBeSecret(word string, forms []Variable) bool {
 	const shortestToken = 20
 	if len(word) >= shortestToken && strings.ContainsAny(word, "0123456789") {

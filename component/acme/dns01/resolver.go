@@ -14,7 +14,7 @@ import (
 
 const queryTimeout = 3 * time.Second
 
-// Resolver asks recursive servers. Without any, it asks those of /etc/resolv.conf.
+// Resolver is a list of recursive DNS servers. If it is empty, the servers in /etc/resolv.conf are used.
 type Resolver []netip.AddrPort
 
 // lookup sends DNS queries. Tests replace exchange with name servers of their own.
@@ -23,7 +23,7 @@ type lookup struct {
 	exchange func(ctx context.Context, question *dns.Msg, server netip.AddrPort) (*dns.Msg, error)
 }
 
-// ask returns the first answer that is a result, also a negative one.
+// query tries the resolver's servers in turn, and returns the first usable response. NXDOMAIN counts as usable.
 func (l lookup) ask(ctx context.Context, name string, kind uint16) (*dns.Msg, error) {
 	r := l.resolver
 	if len(r) == 0 {
@@ -47,6 +47,7 @@ func (l lookup) ask(ctx context.Context, name string, kind uint16) (*dns.Msg, er
 	return nil, fmt.Errorf("look up %s: %w", name, err)
 }
 
+// exchange sends one query over UDP, and repeats it over TCP if the response is truncated.
 func exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort) (*dns.Msg, error) {
 	client := dns.Client{Timeout: queryTimeout}
 	answer, _, err := client.ExchangeContext(ctx, question, server.String())
@@ -55,7 +56,7 @@ func exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort) (*d
 		answer, _, err = client.ExchangeContext(ctx, question, server.String())
 	}
 	if _, failed := errors.AsType[*net.OpError](err); failed {
-		return nil, fmt.Errorf("%s does not answer", server) // without the local port, which changes
+		return nil, fmt.Errorf("%s does not answer", server) // the original error has the local port, so it would differ each time
 	} else if err == nil && answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
 		return nil, fmt.Errorf("%s answers %s", server, dns.RcodeToString[answer.Rcode])
 	}
@@ -71,7 +72,7 @@ func ofType[T dns.RR](records []dns.RR) (found []T) {
 	return found
 }
 
-// Addresses returns those of both families.
+// Addresses returns the sorted IPv4 and IPv6 addresses of a name.
 func (r Resolver) Addresses(ctx context.Context, name string) ([]netip.Addr, error) {
 	return lookup{resolver: r, exchange: exchange}.addresses(ctx, name)
 }

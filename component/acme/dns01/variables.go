@@ -12,14 +12,16 @@ import (
 	"headgate/internal/textfile"
 )
 
-// Variable is one line of the credentials file of acme.sh.
+// Variable is one NAME=value line of the credentials file. The variables are passed in the environment to a DNS provider script of the
+// ACME client acme.sh.
 type Variable struct{ Name, Value string }
 
 // String keeps the value out of logs and errors.
 func (v Variable) String() string { return v.Name + "=[hidden]" }
 
-// File returns the path if the value names a file, as NSUPDATE_KEY=/etc/headgate/update.key does. It returns "" for a file that does not
-// exist, because that value may be a password that begins with a slash, and callers print the path.
+// File returns the path if the value names a file, as NSUPDATE_KEY=/etc/headgate/update.key does. It looks for the file below root. It
+// returns "" if the file does not exist, because the value may then be a password that begins with a slash, and callers print the
+// path.
 func (v Variable) File(root string) string {
 	if !filepath.IsAbs(v.Value) {
 		return ""
@@ -32,7 +34,8 @@ func (v Variable) File(root string) string {
 
 var (
 	assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=([^=].*)$`)
-	// reserved matches the variables that would make the shell run or trace code, make acme.sh log secrets, or undo the adapter's setup.
+	// reserved matches the variables that would make the shell run or trace code, make acme.sh log secrets, or move acme.sh out of its
+	// temporary folder.
 	reserved = regexp.MustCompile(`^(BASH_ENV|BASHOPTS|SHELLOPTS|ENV|IFS|PS4|LD_PRELOAD|LD_LIBRARY_PATH|LD_AUDIT|` +
 		`DEBUG|LOG_FILE|SYS_LOG|HOME|TMPDIR|LE_WORKING_DIR|LE_CONFIG_HOME|ACCOUNT_CONF_PATH|DOMAIN_CONF)$`)
 )
