@@ -23,18 +23,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// apiServer answers what a Writer asks, as a kube-apiserver does: it forgets an Event a while after its last write. It is
-// reached without a network, so that hours pass in no time.
+// fakeAPIServer stores a Lease and Events. Like kube-apiserver, it deletes an Event when ttl has passed since its last change. It is
+// an http.RoundTripper without a network, so tests can simulate hours on the fake clock of synctest.
 type apiServer struct {
 	ttl     time.Duration
-	noPatch bool // the role may create Events only
+	noPatch bool // simulates a role that may create Events, but not patch them
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	lease   *coordinationv1.Lease
 	events  map[string]*eventsv1.Event
 	expires map[string]time.Time
-	writes  []time.Time // of Events, refused ones too
-	names   map[string]bool
+	writes  []time.Time     // times of all requests for Events, including rejected ones
+	names   map[string]bool // names of all Events that were ever created
 }
 
 func newAPIServer(ttl time.Duration) *apiServer {
@@ -106,14 +106,14 @@ func (a *apiServer) answerEvent(method, name string, body []byte) (int, any) {
 	if event.Series != nil && event.Series.Count < 2 {
 		return http.StatusUnprocessableEntity, metav1.StatusReasonInvalid
 	}
-	if after, _ := json.Marshal(event); !bytes.Equal(before, after) { // a patch that changes nothing writes nothing
+	if after, _ := json.Marshal(event); !bytes.Equal(before, after) { // a patch without changes does not restart the TTL
 		a.events[event.Name], a.expires[event.Name] = event, now.Add(a.ttl)
 		a.names[event.Name] = true
 	}
 	return http.StatusOK, event
 }
 
-// shown are the counts of the Events that kubectl would show now, by their notes.
+// visibleEvents returns the count of each Event that has not expired, by its note.
 func (a *apiServer) shown() map[string]int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -130,7 +130,7 @@ func (a *apiServer) shown() map[string]int {
 	return shown
 }
 
-// written gives how many writes of Events came since the last call, and the most within one minute.
+// takeWriteCounts returns the number of Event requests since the last call, and the highest number within one minute.
 func (a *apiServer) written() (all, most int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -145,7 +145,7 @@ func (a *apiServer) written() (all, most int) {
 	return all, most
 }
 
-// host runs a Writer of one edge host until stop is called.
+// startWriter runs the Writer of one edge host, with these problems, until stop is called.
 func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(&rest.Config{
@@ -170,14 +170,14 @@ func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem)
 	}
 }
 
-// pass lets time go by, of which a synctest bubble has any amount.
 func pass(d time.Duration) { <-time.After(d) }
 
+// desiredWithProblems returns a desired state with these problems and one Ingress, whose UID is "1".
 func having(problems ...problem.Problem) Desired {
 	return Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}, Problems: problems}
 }
 
-// TestALastingProblemStaysVisible: the API server forgets Events, and `kubectl describe` must show what is still wrong.
+// Events expire, but `kubectl describe` must keep showing a problem for as long as it lasts.
 func TestALastingProblemStaysVisible(t *testing.T) {
 	for name, c := range map[string]struct {
 		ttl     time.Duration
@@ -201,7 +201,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 						hidden++
 					}
 				}
-				// A server that forgets sooner is found out once.
+				// With a short TTL, the Event is missing once, until the Writer notices that and refreshes more often.
 				allowed := 0
 				if c.ttl < longestPeriod {
 					allowed = 11
@@ -217,7 +217,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 	}
 }
 
-// TestEventsOverRestartsAndLeaders: one host writes, nobody repeats what is recent, and a count never goes back.
+// Only the leader refreshes an Event. A new leader must neither refresh a recent Event nor reset its count.
 func TestEventsOverRestartsAndLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPIServer(time.Hour)
@@ -275,14 +275,14 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 			}
 			pass(time.Hour)
 		}
-		// A new one need not wait for those that are repeated.
+		// A new Event takes priority over refreshes.
 		w.Update(having(append(problems, problemWith("1", problem.BackendNotFound, "news"))...))
 		pass(time.Minute)
 		if a.shown()["news"] != 1 {
 			t.Error("a new Problem is not visible after a minute")
 		}
 		stop()
-		// Whoever takes over knows none of them.
+		// A new leader does not know the state of any Event, and must still keep them all visible.
 		_, stop = a.host(t, "host-2", problems...)
 		defer stop()
 		for range 12 {
@@ -297,10 +297,12 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	})
 }
 
-// TestTheLeaseListsIngressesWithoutAClass for hosts that join, from its first version on.
+// The leader lists the served Ingresses without a class in an annotation of the Lease, for hosts that join later. The annotation must
+// exist from the start, even if it is empty.
 func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPIServer(time.Hour)
+		// annotation returns the annotation's value, directly followed by "true" if it exists.
 		noted := func() string {
 			a.mu.Lock()
 			defer a.mu.Unlock()

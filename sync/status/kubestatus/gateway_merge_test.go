@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Several controllers share the list status.parents of a route. When headgate (the controller a/a) merges its entry, the entries of
+// other controllers (b/b) must stay unchanged.
 func TestEntriesOfOthersAreKept(t *testing.T) {
 	const theirs, ours = `{"controllerName":"b/b","future":1}`, `{"parentRef":{"name":"web"},"controllerName":"a/a","conditions":[]}`
 	parents := func(entries string) (s *gatewayStatus) {
@@ -18,6 +20,7 @@ func TestEntriesOfOthersAreKept(t *testing.T) {
 		}
 		return s
 	}
+	// have is the existing list, and patch the expected merge patch. "{}" means no change.
 	for name, c := range map[string]struct{ have, patch string }{
 		"with unknown fields":      {theirs, `{"parents":[` + theirs + "," + ours + `]}`},
 		"between two of ours":      {ours + "," + theirs + "," + ours, `{"parents":[` + ours + "," + theirs + `]}`},
@@ -31,6 +34,7 @@ func TestEntriesOfOthersAreKept(t *testing.T) {
 	}
 }
 
+// The name of a Gateway's Service must be unique and valid, even if the Gateway's name is too long, contains dots or starts with a digit.
 func TestEveryGatewayHasAServiceName(t *testing.T) {
 	taken := map[string]bool{}
 	for _, gateway := range []string{"a-b", "a.b", "1st", strings.Repeat("a", 252), strings.Repeat("a", 253)} {

@@ -38,6 +38,7 @@ func newWriter(t *testing.T, addresses ...string) *Writer {
 	return w
 }
 
+// ingress returns an Ingress with this resourceVersion, and with these addresses in its status.
 func ingress(name, uid, version string, published ...networkingv1.IngressLoadBalancerIngress) *snapshot.Ingress {
 	return &snapshot.Ingress{
 		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid, ResourceVersion: version},
@@ -45,6 +46,7 @@ func ingress(name, uid, version string, published ...networkingv1.IngressLoadBal
 	}
 }
 
+// desiredState returns a state with these Ingresses, of which headgate serves those named in served.
 func of(served []string, ingresses ...*snapshot.Ingress) Desired {
 	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: ingresses}}
 	for _, name := range served {
@@ -53,7 +55,8 @@ func of(served []string, ingresses ...*snapshot.Ingress) Desired {
 	return d
 }
 
-// wishes are the names of the jobs after an update, sorted.
+// pendingJobs passes a desired state to the Writer, and returns the sorted names of the writes that it would make. A status write is
+// named "publish UID" or "withdraw UID".
 func wishes(w *Writer, tries *tries, d Desired) []string {
 	w.Update(d)
 	w.mu.Lock()
@@ -67,6 +70,7 @@ func wishes(w *Writer, tries *tries, d Desired) []string {
 	return names
 }
 
+// The steps run in order on the same Writer, which remembers the Ingresses that it has served.
 func TestStatusJobs(t *testing.T) {
 	w, tries := newWriter(t, "192.0.2.10", "edge.example.org"), newTries()
 	ours := []networkingv1.IngressLoadBalancerIngress{{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"}}
@@ -101,7 +105,7 @@ func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	if _, left := tries.written["gone"]; left {
-		t.Error("what is gone must be forgotten")
+		t.Error("the record of a deleted Ingress must be removed")
 	}
 	if got := wishes(w, tries, of([]string{"a"}, ingress("a", "1", "6"))); !slices.Equal(got, []string{"publish 1"}) {
 		t.Errorf("a newer version without the addresses must be written: %q", got)
@@ -143,6 +147,7 @@ func problemWith(uid string, reason problem.Reason, message string) problem.Prob
 	return problem.Problem{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "a", UID: uid}, Reason: reason, Message: message}
 }
 
+// An Event is written when a problem begins, recurs or ends, but not while it stays the same.
 func TestEventJobsFollowTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, tries := newWriter(t), newTries()
@@ -172,11 +177,11 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		written()
 		count("written", 0, d(p))
 		count("of a manifest", 0, d(p, problemWith("", problem.HostConflict, "m")))
-		count("another field is another message", 1, d(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
+		count("the same message for another field", 1, d(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
 		written()
-		count("one of two of a kind ends", 0, d(p))
+		count("one of two problems with the same reason ends", 0, d(p))
 		count("all end", 1, d())
-		count("and comes back before that was told", 1, d(p))
+		count("recurs before its end was written", 1, d(p))
 		written()
 		count("ends again", 1, d())
 		written()
@@ -186,8 +191,8 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		if len(w.notes.current)+len(w.notes.ends) != 0 {
 			t.Errorf("%d and %d left", len(w.notes.current), len(w.notes.ends))
 		}
-		count("an untold problem", 1, d(p))
-		count("that ends untold leaves nothing to say", 0, d())
+		count("begins, and is not written", 1, d(p))
+		count("ends before it was written", 0, d())
 		count("begins again", 1, d(p))
 		written()
 		gone := of(nil)
@@ -195,7 +200,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 	})
 }
 
-// TestAProblemThatEndsWhileItsEventIsWritten: readers have seen it begin, so they must see it end.
+// If a problem ends while its Warning is being written, users will still see the Warning. So its resolution must be reported too.
 func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	n := newNotes()
 	there := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
@@ -203,20 +208,20 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	there.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
 	n.update(&there, time.Unix(1, 0))
 	var one *note
-	for _, one = range n.current {
+	for _, one = range n.current { // picks the only entry
 	}
 	n.update(&gone, time.Unix(2, 0))
 	if len(n.ends) != 0 {
-		t.Fatalf("the end of what nobody was told: %v", n.ends)
+		t.Fatalf("a resolution for an unreported problem: %v", n.ends)
 	}
 	if !n.markReported(one, 1) || len(n.ends) != 1 {
-		t.Fatalf("the Problem was told after it ended: ends %v, want one", n.ends)
+		t.Fatalf("the Problem was reported after it ended: ends %v, want one", n.ends)
 	}
 	if n.markReported(one, 1) {
-		t.Error("the end is new a second time")
+		t.Error("the resolution was added twice")
 	}
 
-	// Another Problem of the kind is still there: nothing is over.
+	// No resolution is reported while the object has another problem with the same reason.
 	n = newNotes()
 	there.Problems = append(there.Problems, problemWith("1", problem.BackendNotFound, "no api"))
 	n.update(&there, time.Unix(1, 0))
@@ -296,7 +301,7 @@ func TestTries(t *testing.T) {
 		t.Error("a success ends the back-off")
 	}
 	if !tries.firstTime("a") || tries.firstTime("a") || !tries.firstTime("b") {
-		t.Error("each text is told once")
+		t.Error("firstTime must be true once for each text")
 	}
 }
 
@@ -394,7 +399,7 @@ func TestLeadership(t *testing.T) {
 	over, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("over"))
 	if l.begin(over) || l.ledAtStop() {
-		t.Error("a term that is over must not begin")
+		t.Error("leadership must not start with a cancelled context")
 	}
 	if !l.begin(t.Context()) || !l.ledAtStop() {
 		t.Error("a term must begin")
@@ -403,11 +408,11 @@ func TestLeadership(t *testing.T) {
 		t.Error("a term ends once")
 	}
 	if !l.ledAtStop() {
-		t.Error("an end that was asked for keeps what was ours")
+		t.Error("after a shutdown, ledAtStop must stay true")
 	}
 	l.lose()
 	if l.ledAtStop() {
-		t.Error("a lost term is lost")
+		t.Error("after losing the Lease, ledAtStop must be false")
 	}
 }
 

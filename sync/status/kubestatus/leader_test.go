@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// freezingServer is an API server without a Lease. It accepts every write until it is frozen, and then never responds.
+// freezingServer is a fake API server. It reports that no Lease exists and accepts every write. Once it is frozen, it never responds.
 type freezingServer struct{ frozen atomic.Bool }
 
 func (s *freezingServer) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -26,8 +26,9 @@ func (s *freezingServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: r.Header, Body: r.Body}, nil
 }
 
+// A leader releases its Lease when it stops. If the API server hangs, that may delay the shutdown by at most 5 s.
 func TestAFrozenAPIServerDoesNotHoldUpTheStop(t *testing.T) {
-	// After 25 s, the host has lost its term, and is already trying to release the Lease.
+	// After 25 s, the host has already lost its leadership, and is trying to release the Lease when it is stopped.
 	for _, frozenFor := range []time.Duration{0, 10 * time.Second, 25 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			server := &freezingServer{}

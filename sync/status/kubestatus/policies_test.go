@@ -11,6 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Each key lists the expected status and reason of an EdgePolicy's conditions: Accepted, ResolvedRefs, and then any condition about a
+// login. Served is the version in force, which for an invalid policy can be its last valid version.
 func TestConditionsOfAPolicy(t *testing.T) {
 	served, fault := &edgepolicy.Policy{}, func(reason problem.Reason) problem.Problem { return problem.Problem{Reason: reason, Message: "why"} }
 	for want, s := range map[string]edgepolicy.Status{
@@ -35,6 +37,7 @@ func TestConditionsOfAPolicy(t *testing.T) {
 	}
 }
 
+// The Ready condition copies the first False condition, or else the first Unknown one. Keys have the form "TYPE STATUS REASON: MESSAGE".
 func TestReadySumsUpTheConditionsOfAPolicy(t *testing.T) {
 	served := &edgepolicy.Policy{}
 	invalid := problem.Problem{Reason: problem.InvalidPolicy, Message: "no such field"}

@@ -49,7 +49,8 @@ func countedWriter(t *testing.T) (*Writer, *writeCounter) {
 	return w, counter
 }
 
-// movedService is a version of a Service that should have 192.0.2.5, and to whose status Cilium has written.
+// contestedService returns a desired state with one LoadBalancer Service, at this resourceVersion and with this status. headgate has
+// allocated 192.0.2.5 to it, and Cilium also writes its status.
 func movedService(version int, status ...corev1.LoadBalancerIngress) Desired {
 	service := snapshot.FromService(&corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
@@ -72,6 +73,7 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 		w.leader.begin(t.Context())
 		tries := newTries()
 		version := 0
+		// simulate shows the Writer a new version of the Service every second. Without a status, the other controller has cleared it each time.
 		run := func(seconds int, status ...corev1.LoadBalancerIngress) {
 			for range seconds {
 				version++
@@ -93,6 +95,7 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 			t.Errorf("the other controller is not named: %v", c)
 		}
 
+		// The conflict ends once the status has been correct for a minute.
 		run(62, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
 		if len(w.Conflicts()) != 0 || counter.events != 2 {
 			t.Errorf("the conflict is not resolved: %v, %d Events", w.Conflicts(), counter.events)
@@ -123,7 +126,7 @@ func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 	})
 }
 
-// Before Kubernetes 1.30, the API server drops the field ipMode. That is no other controller.
+// Before Kubernetes 1.30, the API server drops the field ipMode. The Writer must not mistake that for another controller's change.
 func TestAStatusWithoutIPModeIsNotWrittenAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, counter := countedWriter(t)

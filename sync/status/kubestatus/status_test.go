@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// While no Ingress and no published address changes, statusJobs must return early. The test detects that by the absence of allocations.
 func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 	w, err := New(Config{Client: func() kubernetes.Interface { return nil }, Addresses: []string{"192.0.2.1"}})
 	if err != nil {
@@ -25,7 +26,7 @@ func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 		t.Fatalf("%d writes for a correct status", len(jobs))
 	}
 
-	w.Update(d) // as after a changed endpoint
+	w.Update(d) // the Ingresses are unchanged, as when only an endpoint has changed
 	if n := testing.AllocsPerRun(100, func() { w.statusJobs(&d, tries) }); n != 0 {
 		t.Errorf("%v allocations although no Ingress has changed", n)
 	}

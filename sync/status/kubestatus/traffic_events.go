@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Clients can cause these Events, so their number is bounded. The limits apply to one host and to any span of trafficPeriod.
+// Any client can cause Events about failing requests, so they are rate-limited. The limits apply per edge host, over a sliding window
+// of trafficPeriod.
 const (
 	trafficPeriod             = 10 * time.Minute
 	trafficEventsPerNamespace = 60
@@ -21,14 +22,15 @@ const (
 	trafficRetry = 30 * time.Second
 )
 
-// TrafficEvent reports something that only the host with the traffic can see, such as a route whose requests keep failing.
+// TrafficEvent is a Kubernetes Event about something that only the host which receives the traffic can see, such as a route whose
+// requests keep failing.
 type TrafficEvent struct {
 	Object problem.Object
 	Reason problem.Reason
-	// Cause tells apart the Events of one object and reason. Message cannot do that, because it has changing numbers.
+	// Cause distinguishes Events with the same object and reason. Message is not suitable for that, because it contains changing numbers.
 	Cause   string
 	Message string
-	// Minor Events may use only half of the limits, so that they cannot crowd out an outage.
+	// Minor Events may use only half of each limit, so that they cannot crowd out the Events of an outage.
 	Minor bool
 }
 
@@ -46,7 +48,7 @@ func (b trafficBudget) expire(now time.Time) {
 	maps.DeleteFunc(b, func(_ noteKey, written writtenEvent) bool { return now.Sub(written.at) >= trafficPeriod })
 }
 
-// take counts an Event. It returns false if the Event is a repetition, or exceeds a limit.
+// tryConsume records an Event and returns true, unless the Event is a duplicate or would exceed a limit.
 func (b trafficBudget) take(e TrafficEvent, now time.Time) bool {
 	divisor := 1
 	if e.Minor {
@@ -68,8 +70,8 @@ func (b trafficBudget) take(e TrafficEvent, now time.Time) bool {
 	return true
 }
 
-// ReportTraffic writes those of the Events that are due, whether or not this host holds the Lease. It blocks while it writes, and only one
-// goroutine may call it.
+// ReportTraffic writes the Events that are new and within the limits, even if this host is not the leader. It blocks while it writes,
+// and only one goroutine may call it.
 func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	now := time.Now()
 	if w.config.Client() == nil || now.Sub(w.trafficFailedAt) < trafficRetry {
@@ -94,8 +96,8 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	}
 }
 
-// writeTrafficEvent creates a new Event, because the API server does not let the text of an existing one change. All hosts choose the same
-// name within a period, so an active-active group writes the Event only once.
+// writeTrafficEvent always creates a new Event, because the note of an existing Event is immutable. Within one period, all hosts
+// choose the same name, so the Event is created only once even if several hosts receive traffic.
 func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

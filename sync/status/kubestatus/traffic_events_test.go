@@ -8,9 +8,12 @@ import (
 	"headgate/gateway/problem"
 )
 
+// Events about failing requests are deduplicated, and limited per namespace and per host. Minor Events, such as those that a
+// vulnerability scanner causes, must leave room for the Events of a real outage.
 func TestEventsAboutTrafficAreBounded(t *testing.T) {
 	budget := trafficBudget{}
 	now := time.Now()
+	// offer submits the event for this many routes of a namespace, and returns how many the budget accepts.
 	offer := func(namespace string, routes int, event TrafficEvent) (taken int) {
 		for i := range routes {
 			event.Object = problem.Object{Namespace: namespace, UID: fmt.Sprint(namespace, "/", i)}

@@ -1,10 +1,13 @@
-// Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API
-// and of EdgePolicies, and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
-// count, so that they can take over without repeating Events. The exception are Events about blocked Services, which each
-// host writes for its own source addresses, and Events about failing requests, which the host with the traffic writes.
+// Package kubestatus writes headgate's results to the cluster: the gateway's addresses in the status of Ingresses and Services, the
+// statuses of Gateway API objects and EdgePolicies, and an Event for each problem (a mistake found in an object). It does not decide
+// what is served.
 //
-// daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
-// same Problems to the log of every host, and needs no cluster.
+// The edge hosts elect a leader through a Lease, and only the leader writes. The other hosts track the same state, so that they can
+// take over without duplicating Events. There are two exceptions: each host reports the Services that it cannot reach, and the
+// requests that fail on it.
+//
+// The daemon runs the Writer if it reads a cluster and status is enabled, and calls Update after each reconcile pass. ProblemLog
+// writes the same problems to each host's log, and needs no cluster.
 package kubestatus
 
 import (
@@ -36,97 +39,98 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// Times of the Lease; a zero in Config means these. A dead writer is replaced after 30 s, one that stops after at most 9 s.
+// Defaults for the leader election. A crashed leader is replaced after 30 s, and one that shuts down after at most 9 s.
 const (
 	defaultLeaseDuration = 30 * time.Second
 	defaultRenewDeadline = 20 * time.Second
 	defaultRetryPeriod   = 4 * time.Second
 )
 
-// fieldManager stands in managedFields of what is written.
+// fieldManager identifies headgate in the managedFields of the objects that it writes.
 const fieldManager = snapshot.FieldManager
 
-// Config says what to write and who may.
+// Config configures a Writer.
 type Config struct {
-	// Client gives the client to use, asked for each call; it may return nil until there is one.
+	// Client returns the current client. It is called for each request, and may return nil until the cluster is connected.
 	Client func() kubernetes.Interface
-	// Observed returns the status of an object of Gateway API, or nil. Programmed asks the hosts that hold the addresses of a
-	// Gateway. Desired.Gateways needs both.
-	Observed   func(kind string, key snapshot.Key) *snapshot.Observed
+	// Observed and Programmed are required if Desired.Gateways is used.
+	// Observed returns the current status of a Gateway API object, or nil.
+	Observed func(kind string, key snapshot.Key) *snapshot.Observed
+	// Programmed asks the hosts that hold a Gateway's addresses whether they serve it.
 	Programmed func(context.Context, programmed.Question) programmed.Answer
-	// Addresses are published: IP addresses and DNS names. Empty publishes nothing and touches no status.
+	// Addresses are the IP addresses and DNS names to publish in the status of Ingresses. If there are none, that status is left unchanged.
 	Addresses []string
-	// ClassAddresses take the place of Addresses for the Ingresses of some classes, by the name of the class.
+	// ClassAddresses overrides Addresses for individual IngressClasses, by class name.
 	ClassAddresses map[string][]string
-	// ClearOnStop removes the addresses when the last host stops. By default they stay: a restart must not flap DNS.
+	// ClearOnStop removes the addresses when the last host stops. By default they stay, so that DNS records derived from them survive a
+	// restart.
 	ClearOnStop bool
 	// LeaseNamespace and LeaseName name the Lease; "" means headgate-system and edge-status.
 	LeaseNamespace, LeaseName string
-	// Identity names this process among the hosts; "" means the host name and a random part.
+	// Identity names this process in the election. The default is the hostname with a random suffix.
 	Identity string
-	// LeaseDuration, RenewDeadline and RetryPeriod are those of client-go's leader election; 0 means 30, 20 and 4 s.
+	// LeaseDuration, RenewDeadline and RetryPeriod configure client-go's leader election. The defaults are 30 s, 20 s and 4 s.
 	LeaseDuration, RenewDeadline, RetryPeriod time.Duration
-	// Logger gets what changes about the writing, and what the API server refuses; nil discards.
+	// Logger receives changes of leadership and failed writes. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// Desired is the result of one pass of the loop.
+// Desired is the state that the cluster should show, as computed by one reconcile pass of the daemon.
 type Desired struct {
 	Snapshot *snapshot.Snapshot
-	Served   []snapshot.Key // sorted; Ingresses whose status is ours
+	Served   []snapshot.Key // the Ingresses that headgate serves, sorted
 	Problems []problem.Problem
 	// Classes has the class of each served Ingress whose class may be in Config.ClassAddresses.
 	Classes map[snapshot.Key]string
-	// Classless are Ingresses without a class that are served, sorted. They are noted on the Lease for hosts that join.
+	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
 	Classless []snapshot.Key
-	// Leases are the addresses of Services of type LoadBalancer.
+	// Leases are the address allocations of LoadBalancer Services. They are unrelated to the election Lease.
 	Leases []ipam.Lease
-	// Freed is noted on the Lease, so that every host gives a recreated Service the same address.
+	// Freed records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a recreated
+	// Service the same address.
 	Freed ipam.History
-	// Direct are those of their addresses that get the ipMode VIP.
+	// Direct lists, by Service, the addresses that use direct server return, and so get the ipMode VIP.
 	Direct map[snapshot.Key][]netip.Addr
-	// Gateways are the statuses of Gateway API; nil writes none.
+	// Gateways holds the statuses of all Gateway API objects. If it is nil, none are written.
 	Gateways *gatewayapi.Statuses
-	// Policies are sorted. Their statuses are written along with those of Gateways.
+	// Policies holds the statuses of EdgePolicies, sorted by key. They are written only if Gateways is set.
 	Policies []*edgepolicy.Status
-	// HostAddresses stand in for Config.Addresses in the status of Gateways; may be nil.
+	// HostAddresses, if not nil, returns the addresses for the status of Gateways when Config.Addresses is empty.
 	HostAddresses func() []netip.Addr
 }
 
 // Writer writes status and Events. Its methods may be called from any goroutine.
 type Writer struct {
-	config   Config // but for what Publish changes
-	log      *slog.Logger
-	wake     chan struct{} // capacity 1: a signal, not a queue
-	latest   atomic.Pointer[Desired]
-	leader   leadership
-	gateways *gatewayWriter
-	statuses flowcontrol.RateLimiter
-	events   flowcontrol.RateLimiter
-	// patchless logs once that Events may not be patched.
+	config    Config // its Addresses and ClearOnStop are only initial values; see Publish
+	log       *slog.Logger
+	wake      chan struct{} // triggers a write pass; capacity 1, so signals coalesce
+	latest    atomic.Pointer[Desired]
+	leader    leadership
+	gateways  *gatewayWriter
+	statuses  flowcontrol.RateLimiter
+	events    flowcontrol.RateLimiter
 	patchless sync.Once
-	// crowded logs once that the Lease has no room for all of Desired.Classless.
-	crowded sync.Once
+	crowded   sync.Once
 	// Only ReportTraffic uses these two.
 	traffic         trafficBudget
 	trafficFailedAt time.Time
 
-	// ofClass is Config.ClassAddresses as it is written into statuses. It never changes.
+	// classAddresses is the parsed form of Config.ClassAddresses. It never changes.
 	ofClass map[string][]networkingv1.IngressLoadBalancerIngress
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	addresses   []networkingv1.IngressLoadBalancerIngress
 	clearOnStop bool
 	served      servedHistory
 	notes       *notes
-	problems    map[snapshot.Key]problem.Problem // that the writer has found itself, by Gateway
+	problems    map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
 	rewrites    map[string]*rewrites             // by the UID of a Service
-	conflicts   []problem.Problem                // of rewrites, sorted
-	// ingressesDone is set while no Ingress needs a write. A changed endpoint then causes no comparison of all Ingresses.
+	conflicts   []problem.Problem                // Services whose status another controller keeps overwriting, sorted
+	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
 	ingressesDone bool
 }
 
-// New makes a Writer; it writes nothing before Run. An error means a Config that cannot work.
+// New returns a Writer, or an error if the configuration is invalid. Nothing is written until Run is called.
 func New(config Config) (*Writer, error) {
 	if config.Client == nil {
 		return nil, errors.New("no client is given")
@@ -154,7 +158,8 @@ func New(config Config) (*Writer, error) {
 	w := &Writer{
 		config: config, log: config.Logger, addresses: addresses, ofClass: ofClass, clearOnStop: config.ClearOnStop,
 		wake: make(chan struct{}, 1),
-		// The first status of 10,000 Ingresses takes 200 s; nobody waits for it, and the API server must not notice.
+		// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
+		// server stays low.
 		statuses: flowcontrol.NewTokenBucketRateLimiter(50, 100),
 		events:   flowcontrol.NewTokenBucketRateLimiter(10, 50),
 		served:   servedHistory{},
@@ -180,7 +185,7 @@ func setDefault[T comparable](value *T, otherwise T) {
 	}
 }
 
-// parseAddresses makes what stands in the status: an IP address becomes ip, a DNS name hostname.
+// parseAddresses converts IP addresses and DNS names into the entries of an Ingress status.
 func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, error) {
 	var parsed []networkingv1.IngressLoadBalancerIngress
 	for _, text := range list {
@@ -196,7 +201,8 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 	return parsed, nil
 }
 
-// Update hands over the result of a pass. It never blocks. Only the newest result is written, but every host counts the changes between them.
+// Update passes a new desired state to the Writer, without waiting for any write. Only the latest state is written, but the problems
+// that begin and end are tracked in every call, on every host.
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	before := w.latest.Swap(&d)
@@ -213,21 +219,21 @@ func (w *Writer) Update(d Desired) {
 	w.gateways.poke()
 }
 
-// onlyEndpointsChanged reports whether a pass was for a changed pod, and has changed nothing that Events and the statuses of Services show.
-// Such passes are frequent, and must not cause a walk through all problems and Services.
+// onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
+// Such updates are frequent, so they must not cause a scan of all problems and Services.
 func onlyEndpointsChanged(a, b *Desired) bool {
 	return a.Snapshot.EndpointSlices != b.Snapshot.EndpointSlices && sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) &&
 		sorted.EqualSlices(a.Problems, b.Problems) && sorted.SameSlice(a.Leases, b.Leases) && maps.EqualFunc(a.Direct, b.Direct, slices.Equal)
 }
 
-// updateNotes is called with w.mu held.
+// updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
 func (w *Writer) updateNotes(d Desired) {
 	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.problems))
 	d.Problems = append(d.Problems, w.conflicts...)
 	w.notes.update(&d, time.Now())
 }
 
-// setProblem replaces what the writer reports on a Gateway; the zero value ends it.
+// setGatewayProblem sets the problem that the Writer itself reports for a Gateway. The zero value clears it.
 func (w *Writer) setProblem(gateway snapshot.Key, p problem.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -241,13 +247,13 @@ func (w *Writer) setProblem(gateway snapshot.Key, p problem.Problem) {
 	w.signal()
 }
 
-// Publishing are the parts of Config that may change while a Writer runs.
+// Publishing holds the settings of Config that can be changed while a Writer runs.
 type Publishing struct {
-	Addresses   []string // as in Config; where it becomes empty, what is published stays
+	Addresses   []string // if this becomes empty, addresses that are already published stay
 	ClearOnStop bool
 }
 
-// Publish replaces what was passed to New. The error is that of New; then nothing changes.
+// Publish changes the published addresses and ClearOnStop. If an address is invalid, it returns an error and changes nothing.
 func (w *Writer) Publish(p Publishing) error {
 	addresses, err := parseAddresses(p.Addresses)
 	if err != nil {
@@ -263,22 +269,23 @@ func (w *Writer) Publish(p Publishing) error {
 	return nil
 }
 
+// published returns the current addresses and the current value of ClearOnStop.
 func (w *Writer) published() ([]networkingv1.IngressLoadBalancerIngress, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.addresses, w.clearOnStop
 }
 
-// Leader is the identity of the host that writes, as last seen ("" before that), and whether it is this process.
+// Leader returns the identity of the last known leader, or "" if there is none yet, and whether that is this process.
 func (w *Writer) Leader() (identity string, mine bool) { return w.leader.state() }
 
-// Identity is the name of this process among the hosts.
+// Identity returns this process's name in the election.
 func (w *Writer) Identity() string { return w.config.Identity }
 
 func (w *Writer) signal() { wakeup.Send(w.wake) }
 
-// Run takes part in the election and writes while elected, until ctx ends; it returns nil then. It must run at most once.
-// It begins with the first Update for which there is a client. At the end the Lease is released.
+// Run takes part in the election, and writes while this host is the leader. It first waits for an Update and a client. When ctx is
+// cancelled, it releases the Lease and returns nil. It may be called only once.
 func (w *Writer) Run(ctx context.Context) error {
 	if !w.awaitClient(ctx) {
 		return nil
@@ -308,7 +315,7 @@ func (w *Writer) awaitClient(ctx context.Context) bool {
 	return true
 }
 
-// work writes what is due, again and again.
+// writeLoop writes a batch whenever the desired state changes or a retry is due.
 func (w *Writer) work(ctx context.Context) {
 	tries := newTries()
 	timer := time.NewTimer(0)
@@ -328,7 +335,7 @@ func (w *Writer) work(ctx context.Context) {
 	}
 }
 
-// pass writes one batch and says when the next is due; zero: when something changes.
+// writeBatch writes one batch of statuses and Events. It returns when the next batch is due, or zero if only a change can make one due.
 func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
 	now := time.Now()
 	_, leads := w.leader.state()
@@ -349,9 +356,9 @@ func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
 	return earlier(next, later)
 }
 
-// leaderJobs lists what the host that holds the Lease has to write, and when more is due. It is called with w.mu held.
+// leaderJobs returns the leader's pending writes, and the time at which more become due. The caller must hold w.mu.
 func (w *Writer) leaderJobs(d *Desired, tries *tries, now time.Time) ([]job, time.Time) {
-	services, nextService := w.serviceJobs(d, tries, now) // these go first, because traffic waits for them
+	services, nextService := w.serviceJobs(d, tries, now) // first, because an address is served only once it is in the status
 	events, nextEvent := w.eventJobs(now)
 	return slices.Concat(services, w.statusJobs(d, tries), events), earlier(nextService, nextEvent)
 }

@@ -1,5 +1,6 @@
-// Package programmed finds out whether the hosts that hold the addresses of a Gateway have applied it. The status writer asks, and
-// need not run on one of them: the question then travels through the VIP processes to the holder's daemon.
+// Package programmed determines the Programmed condition of a Gateway: whether the edge hosts that hold its virtual IP addresses
+// (VIPs) have applied it. The host that writes statuses may not be one of them. It then sends a Request to each holder's daemon,
+// through the hosts' VIP processes.
 package programmed
 
 import (
@@ -23,28 +24,29 @@ import (
 
 const maxQuestionBytes = 4096
 
-// Question names one version of a Gateway or ListenerSet. Hosts of different releases exchange it, and the Answer.
+// Request asks about one generation of a Gateway or ListenerSet. Hosts with different releases exchange Request and Response, so their
+// JSON must stay compatible.
 type Question struct {
 	Kind       string       `json:"kind"`
 	Key        snapshot.Key `json:"key"`
 	UID        string       `json:"uid"`
 	Generation int64        `json:"generation"`
-	// Address is the one that the asked host holds, if any.
+	// Address, if set, is the VIP that the receiving host holds.
 	Address netip.Addr `json:"address,omitzero"`
 }
 
-// Answer says what is not served. The zero value confirms everything.
+// Response lists the parts of the object that are not served. The zero value means that everything is served.
 type Answer struct {
-	// Pending says why nothing is.
+	// Pending, if set, explains why the whole object is not served yet.
 	Pending string `json:"pending,omitempty"`
-	// Closed are indexes of listeners.
+	// Closed holds the indexes of the listeners that are not served.
 	Closed []int `json:"closed,omitempty"`
 }
 
-// Whole stands for the object itself in Answer.Why.
+// WholeObject is passed to PendingReason instead of a listener's index, to ask about the Gateway or ListenerSet itself.
 const Whole = -1
 
-// Why says why a listener is not programmed; "" if it is.
+// PendingReason explains why the listener with this index is not programmed. It returns "" if the listener is programmed.
 func (a Answer) Why(listener int) string {
 	if a.Pending == "" && slices.Contains(a.Closed, listener) {
 		return "the edge host that holds the address does not serve this listener: see headgate status there"
@@ -52,31 +54,31 @@ func (a Answer) Why(listener int) string {
 	return a.Pending
 }
 
-// Applied is what this host serves.
+// Applied is the state that this host currently serves.
 type Applied struct {
 	Statuses *gatewayapi.Statuses
-	Leases   []ipam.Lease
-	// VIPs are those of the configuration.
+	Leases   []ipam.Lease // addresses that are allocated from pools
+	// VIPs are the static VIPs in the host's configuration.
 	VIPs []netip.Addr
 }
 
-// Host answers for this edge host, and asks the others. Its methods may be called from any goroutine.
+// Host responds to requests about this edge host, and queries the other hosts. It is safe for concurrent use.
 type Host struct {
-	// AskHolder sends a question to the daemon of the host that holds a VIP. The answer is nil if that is this host.
+	// CallHolder sends an encoded Request to the daemon of the host that holds a VIP. The response is nil if that is this host.
 	AskHolder func(ctx context.Context, vip netip.Addr, question []byte) (host string, answer []byte, err error)
 
 	applied atomic.Pointer[Applied]
 }
 
-// Set is called after each pass that was applied.
+// Set records the state that this host has just applied.
 func (h *Host) Set(a Applied) { h.applied.Store(&a) }
 
-// Ask combines the answers of this host and of all that hold an address of the object.
+// Query combines the responses of this host and of every host that holds one of the object's addresses.
 func (h *Host) Ask(ctx context.Context, q Question) Answer {
 	all, vips := h.answer(q)
 	for _, q.Address = range vips {
 		var a Answer
-		question, _ := json.Marshal(q) // strings and numbers
+		question, _ := json.Marshal(q) // cannot fail for these field types
 		host, text, err := h.AskHolder(ctx, q.Address, question)
 		if err == nil && text != nil {
 			err = json.Unmarshal(text, &a)
@@ -92,7 +94,7 @@ func (h *Host) Ask(ctx context.Context, q Question) Answer {
 	return all
 }
 
-// ServeHTTP answers a Question of another host.
+// ServeHTTP responds to another host's Request.
 func (h *Host) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var q Question
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxQuestionBytes)).Decode(&q); err != nil {
@@ -103,7 +105,7 @@ func (h *Host) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, a)
 }
 
-// answer speaks for this host. Unless the object is pending, it also returns the VIPs on which it is served.
+// localResponse returns this host's response. Unless the object is pending, it also returns the VIPs on which the object is served.
 func (h *Host) answer(q Question) (a Answer, vips []netip.Addr) {
 	applied := h.applied.Load()
 	if applied == nil {
@@ -132,7 +134,7 @@ func isProgrammed(conditions []metav1.Condition) bool {
 	return apimeta.IsStatusConditionTrue(conditions, "Programmed")
 }
 
-// parent is what Gateways and ListenerSets have in common.
+// parent holds the status fields that Gateways and ListenerSets have in common.
 type parent struct {
 	*snapshot.Meta
 	gateway    snapshot.Key
@@ -156,10 +158,10 @@ func (a *Applied) parent(q Question) (p parent) {
 	return p
 }
 
-// vips returns the addresses of a Gateway that move between hosts.
+// vips returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
 func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	s := gatewayapi.FindStatus(a.Statuses.Gateways, gateway)
-	if s == nil || s.OnHosts {
+	if s == nil || s.OnHosts { // OnHosts means that the Gateway has no address of its own
 		return a.VIPs, s != nil
 	}
 	for _, address := range s.Status.Addresses {

@@ -16,6 +16,8 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
+// applied returns the state of a host that serves one Gateway of this generation on this virtual IP. listener is the Programmed status
+// of the Gateway's only listener.
 func applied(generation int64, vip string, listener metav1.ConditionStatus) Applied {
 	return Applied{VIPs: []netip.Addr{netip.MustParseAddr(vip)}, Statuses: &gatewayapi.Statuses{Gateways: []*gatewayapi.Status[gatewayv1.GatewayStatus]{{
 		Meta: &snapshot.Meta{Generation: generation}, Parent: &gatewayapi.Parent{OnHosts: true},
@@ -26,6 +28,8 @@ func applied(generation int64, vip string, listener metav1.ConditionStatus) Appl
 	}}}}
 }
 
+// The host that writes statuses has applied generation 2 of a Gateway. Whether the Gateway counts as programmed depends on the other
+// host, "b", which holds its virtual IP.
 func TestTheHolderDecides(t *testing.T) {
 	var holder Host
 	writer := Host{AskHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
@@ -37,7 +41,7 @@ func TestTheHolderDecides(t *testing.T) {
 	for _, c := range []struct {
 		holder   Applied
 		whole    bool
-		listener string
+		listener string // a part of the reason why the listener is not programmed; "" if it is
 	}{
 		{applied(2, "192.0.2.1", "True"), true, ""},
 		{applied(2, "192.0.2.1", "False"), true, "does not serve this listener"},

@@ -19,41 +19,43 @@ import (
 )
 
 const (
-	// checkInterval is how often the client makes sure that the VIP process still has what was sent.
+	// checkInterval is how often the client verifies that the VIP process still has the state that it was sent.
 	checkInterval = time.Second
-	// restartGrace is how long a VIP process may be away before that is reported.
+	// restartGrace is how long the VIP process may be unreachable before that is reported.
 	restartGrace = 3 * time.Second
 	callLimit    = time.Minute
 )
 
 var errRestarted = errors.New("the VIP process has restarted")
 
-// Client is the daemon's side. Its methods are safe for concurrent use.
+// Client sends the desired TCP and UDP services from the daemon to the privileged VIP process, which configures the kernel to forward
+// them. It sends the whole state once, and then only differences. It is safe for concurrent use.
 type Client struct {
 	http    *http.Client
 	log     *slog.Logger
-	wake    chan struct{} // capacity 1: one token is enough to look again
-	changed chan struct{} // likewise, for the verdicts
+	wake    chan struct{} // tells Run that desired has changed; capacity 1
+	changed chan struct{} // returned by Changed; capacity 1
 
-	// Of Run: what the VIP process has acknowledged.
+	// The state that the VIP process has acknowledged, and its version. Only Run uses them.
 	sent    *forward.Desired
 	version string
 
-	mu       sync.Mutex       // guards the rest
+	mu       sync.Mutex       // guards the fields below
 	desired  *forward.Desired // nil before the first Set
-	tried    chan struct{}    // closed after the next call
-	trouble  string
-	acked    *forward.Desired // by the last call; nil if that has failed
+	tried    chan struct{}    // closed when the next attempt to send has finished
+	trouble  string           // result of Trouble
+	acked    *forward.Desired // the state that the last attempt has delivered; nil if it failed
 	verdicts map[forward.Key]forward.Verdict
 }
 
-// NewClient makes a client of the VIP process at that socket.
+// NewClient returns a client for the VIP process's Unix socket at path.
 func NewClient(path string, log *slog.Logger) *Client {
 	return &Client{http: socket.Client(path, callLimit), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), tried: make(chan struct{})}
 }
 
-// Set replaces what is desired, and waits until the kernel has it, an attempt has failed or ctx ends. Run keeps trying in any case.
-// The caller must not change d afterwards. Before the first call the services of the last run stay as they are.
+// Set replaces the desired state. It waits until the kernel has that state, an attempt has failed, or ctx is cancelled. Run keeps
+// retrying in any case. The caller must not modify d afterwards.
+// Until the first call, the services from before the daemon's start stay in place.
 func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	c.mu.Lock()
 	if c.desired != nil && len(difference(*c.desired, d)) == 0 {
@@ -70,21 +72,23 @@ func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	}
 }
 
-// Trouble says why the services have not been reaching the kernel for some seconds; "" if they do, or if there are none.
+// Trouble returns the error message if sending has been failing for more than restartGrace. It returns "" otherwise, and if there are
+// no services.
 func (c *Client) Trouble() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.trouble
 }
 
-// Needed reports whether there are services or addresses for the kernel.
+// Needed reports whether any services or addresses are desired, so that the VIP process is required.
 func (c *Client) Needed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.desired != nil && !c.desired.Empty()
 }
 
-// Current reports whether the VIP process has acknowledged what is desired, or is away while nothing is.
+// Current reports whether the VIP process has acknowledged the desired state. An empty state counts as acknowledged even if that
+// process is not running.
 func (c *Client) Current() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -137,6 +141,8 @@ func (c *Client) report(trouble string) {
 	c.trouble = trouble
 }
 
+// send delivers the state as a PATCH with the differences. The first time, and after a failure, it sends the whole state as a PUT. An
+// empty PATCH only verifies the version.
 func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	method, lines := http.MethodPatch, []line(nil)
 	if c.sent == nil {
@@ -171,18 +177,18 @@ func (c *Client) takeVerdicts(lines []line) {
 	}
 }
 
-// Verdicts says where direct return is possible, as the VIP process said last. It is nil until that process has answered.
-// The caller must not change the map.
+// Verdicts returns, for each service, whether direct server return is possible according to the VIP process. It is nil until that
+// process has responded. The caller must not modify the map.
 func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.verdicts
 }
 
-// Changed signals that Verdicts has another result.
+// Changed signals that the result of Verdicts has changed.
 func (c *Client) Changed() <-chan struct{} { return c.changed }
 
-// Figures asks for the counters of all services that the kernel knows. The error says what to do.
+// Figures fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
 func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Figures, error) {
 	c.mu.Lock()
 	none := c.desired != nil && c.desired.Empty()
@@ -200,6 +206,7 @@ func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Figures, 
 	return all, err
 }
 
+// call sends one request, and returns the lines and the version of the response.
 func (c *Client) call(ctx context.Context, method, version string, lines []line) ([]line, string, error) {
 	var body bytes.Buffer
 	if err := writeLines(&body, lines, func() {}); err != nil {
@@ -215,7 +222,7 @@ func (c *Client) call(ctx context.Context, method, version string, lines []line)
 		err = fmt.Errorf("the VIP process does not answer: %w", errors.Unwrap(err)) // without the URL
 		return nil, "", errors.New(socket.Reason(err, "the VIP process is not running: systemctl start headgate-vip"))
 	}
-	defer func() { _ = res.Body.Close() }() // only read
+	defer func() { _ = res.Body.Close() }()
 	switch res.StatusCode {
 	case http.StatusOK:
 		lines, err = readLines(res.Body, func() {})

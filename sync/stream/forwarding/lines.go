@@ -1,5 +1,6 @@
-// Package forwarding brings the TCP and UDP services from the daemon to the VIP process, as differences, keeps them on disk there, and
-// brings the kernel's counters back. It decides nothing and touches no kernel. The daemon runs the Client, the VIP process the Server.
+// Package forwarding transfers the TCP and UDP services from the daemon (Client) to headgate's privileged VIP process (Server), and
+// the kernel's counters back. The Server also stores the services on disk. Other packages decide on the services and configure the
+// kernel.
 package forwarding
 
 import (
@@ -17,31 +18,35 @@ import (
 )
 
 const (
-	// Path is where the socket of the VIP process serves a Server.
+	// Path is the URL path of the Server on the VIP process's Unix socket.
 	Path = "/v1/services"
-	// versionHeader names a desired state: in an answer the present one, in a PATCH the one that it changes.
+	// versionHeader identifies a desired state. A response carries the current version, and a PATCH the version that it modifies.
 	versionHeader = "X-Headgate-Version"
 
-	maxEntries   = 1 << 16
+	maxEntries   = 1 << 16 // services and addresses together
 	maxLineBytes = 1 << 20
 )
 
-// line is one line of JSON. A real-time process can rest between lines, but not within one large value.
+// line is one entry in the JSON Lines format of requests, responses and the stored file. The format is not a single JSON value,
+// because the VIP process runs with real-time priority and must pause regularly. writeLines and readLines call yield for that after
+// each line.
 type line struct {
 	Service   *forward.Service `json:"service,omitempty"`
 	Address   netip.Addr       `json:"address,omitzero"`
-	Interface string           `json:"interface,omitempty"`
-	Peering   *bgpconfig.Plan  `json:"peering,omitempty"`
-	// Remove takes Service or Address away.
+	Interface string           `json:"interface,omitempty"` // the interface that carries Address
+	Peering   *bgpconfig.Plan  `json:"peering,omitempty"`   // the BGP configuration
+	// Remove deletes Service or Address, instead of adding it.
 	Remove  bool            `json:"remove,omitempty"`
-	Figures forward.Figures `json:"figures,omitzero"` // of Service, in answers
-	// Verdict is that of Service. In the answer to a change, Verdicts marks a line after which all of them follow.
-	Verdict  forward.Verdict `json:"verdict,omitzero"`
-	Verdicts bool            `json:"verdicts,omitempty"`
-	// End marks the last line. Without it, a document that was cut off would remove services.
+	Figures forward.Figures `json:"figures,omitzero"` // the counters of Service; only in responses
+	// Verdict says whether Service can use direct server return. It occurs only in responses.
+	Verdict forward.Verdict `json:"verdict,omitzero"`
+	// Verdicts is set on the first line of a response whose other lines are the complete list of verdicts.
+	Verdicts bool `json:"verdicts,omitempty"`
+	// End marks the last line. Without it, a truncated message would look valid and would remove services.
 	End bool `json:"end,omitempty"`
 }
 
+// diffLines returns the lines that turn one state into the other.
 func difference(from, to forward.Desired) []line {
 	var lines []line
 	if !from.Peering.Equal(to.Peering) {
@@ -70,7 +75,7 @@ func difference(from, to forward.Desired) []line {
 	return lines
 }
 
-// patched leaves base as it is.
+// applyLines returns a copy of base with the lines applied.
 func patched(base forward.Desired, lines []line) forward.Desired {
 	d := forward.Desired{Services: map[forward.Key]*forward.Service{}, Addresses: map[netip.Addr]string{}}
 	if !base.Empty() {
@@ -118,7 +123,7 @@ func readLines(r io.Reader, rest func()) ([]line, error) {
 			return nil, fmt.Errorf("line %d: %w", len(lines)+1, err)
 		case l.End:
 			return lines, nil
-		case len(lines) == 2*maxEntries:
+		case len(lines) == 2*maxEntries: // a PATCH can remove every entry and add as many
 			return nil, fmt.Errorf("more than %d lines", len(lines))
 		}
 		lines = append(lines, l)

@@ -16,33 +16,35 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Kernel is what a Server hands the services to.
+// Kernel configures the kernel's forwarding of TCP and UDP services.
 type Kernel interface {
-	// Apply returns once the kernel has been given d. It reports failures through Figures, and tries again by itself.
+	// Apply installs the desired state before it returns. It reports failures through Figures, and retries by itself.
 	Apply(ctx context.Context, d forward.Desired)
+	// Figures returns the traffic counters of each service.
 	Figures() (map[forward.Key]forward.Figures, error)
-	// Verdicts says where direct return is possible.
+	// Verdicts returns, for each service, whether direct server return is possible.
 	Verdicts() map[forward.Key]forward.Verdict
 }
 
-// Server is the VIP process's side. Its fields are set before the first call.
+// Server runs in the privileged VIP process. It receives the desired services from the daemon, passes them to Kernel, and saves them
+// in File for the next start. Set its exported fields before the first call.
 type Server struct {
 	File   string
 	Kernel Kernel
-	// Rest is called between small pieces of work that may be many.
+	// Rest is called between the steps of long-running work, so that the real-time process can pause.
 	Rest func()
 	Log  *slog.Logger
 
-	mu       sync.Mutex // guards the rest, and lets one change at a time through
+	mu       sync.Mutex // guards desired, version and verdicts, and serializes changes
 	desired  forward.Desired
-	version  string                          // "" until the daemon has spoken
-	verdicts map[forward.Key]forward.Verdict // as the daemon has them
+	version  string                          // random ID of desired; "" until the daemon has sent a state
+	verdicts map[forward.Key]forward.Verdict // as last sent to the daemon
 
 	once    sync.Once
-	changed chan struct{} // capacity 1: the newest services are saved
+	changed chan struct{} // tells Run to save; capacity 1, created by changes
 }
 
-// saveDelay collects the changes for one write of the file, and is the pause after a failed one.
+// saveDelay batches several changes into one write of the file. It is also the delay before a failed write is retried.
 const saveDelay = 200 * time.Millisecond
 
 func (s *Server) changes() chan struct{} {
@@ -50,7 +52,8 @@ func (s *Server) changes() chan struct{} {
 	return s.changed
 }
 
-// Stored returns the services of the last run, or nil if they are unknown. A damaged file is reported and moved aside.
+// Stored returns the services that were saved before this process started, or nil if there are none. A damaged file is logged and
+// moved aside.
 func (s *Server) Stored() *forward.Desired {
 	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) { return parseStored(text, s.Rest) })
 	if err != nil {
@@ -59,12 +62,13 @@ func (s *Server) Stored() *forward.Desired {
 	if d != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.desired.Peering = d.Peering // for a daemon whose own is incomplete
+		s.desired.Peering = d.Peering // stays in use if the daemon sends an incomplete BGP configuration
 	}
 	return d
 }
 
-// ServeHTTP answers a GET with the counters. A PUT replaces what is desired, and a PATCH changes it; both wait for the kernel.
+// ServeHTTP returns the counters for a GET. A PUT replaces the desired state, and a PATCH modifies it. Both respond only after the
+// kernel has been updated.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
@@ -86,7 +90,7 @@ func (s *Server) serveFigures(w http.ResponseWriter) {
 	for key, f := range all {
 		lines = append(lines, line{Service: &forward.Service{Key: key}, Figures: f})
 	}
-	_ = writeLines(w, lines, s.Rest) // the client has left
+	_ = writeLines(w, lines, s.Rest) // an error only means that the client has disconnected
 }
 
 func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
@@ -119,7 +123,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set(versionHeader, s.version)
 	var answer []line
-	// A daemon that has missed an answer goes on with a PUT.
+	// Send the verdicts only if they have changed, or after a PUT. That is safe, because a daemon that has missed a response continues
+	// with a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
 		answer = []line{{Verdicts: true}}
@@ -127,10 +132,11 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 			answer = append(answer, line{Service: &forward.Service{Key: key}, Verdict: v})
 		}
 	}
-	_ = writeLines(w, answer, s.Rest) // the client has left
+	_ = writeLines(w, answer, s.Rest) // an error only means that the client has disconnected
 }
 
-// Run keeps the file equal to what is desired until ctx ends, so that a slow disk delays no change.
+// Run saves the desired state after each change, and once more when ctx is cancelled. Saving in the background keeps a slow disk from
+// delaying changes.
 func (s *Server) Run(ctx context.Context) error {
 	saved := ""
 	failed := false

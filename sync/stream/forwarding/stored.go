@@ -10,11 +10,14 @@ import (
 	"headgate/internal/statefile"
 )
 
-// ReadStored returns the services that a Server has saved, or nil if there are none. It does not change the file.
+// ReadStored returns the TCP and UDP services that a Server has saved in file, or nil if there are none. Unlike Server.Stored, it
+// never moves a damaged file aside.
 func ReadStored(file string) (*forward.Desired, error) {
 	return statefile.Read(file, func(text []byte) (*forward.Desired, error) { return parseStored(text, func() {}) })
 }
 
+// parseStored decodes the file, which lists the differences from an empty state. It calls yield for each line, so that the caller can
+// pause.
 func parseStored(text []byte, rest func()) (*forward.Desired, error) {
 	lines, err := readLines(bytes.NewReader(text), rest)
 	if err != nil {
@@ -23,11 +26,11 @@ func parseStored(text []byte, rest func()) (*forward.Desired, error) {
 	return new(patched(forward.Desired{}, lines)), nil
 }
 
-// WithoutPeers returns a copy of the services that sends no new connections to the excluded addresses.
+// WithoutPeers returns a copy of d in which no service has the excluded endpoints, so they get no new connections.
 func WithoutPeers(d forward.Desired, excluded map[netip.AddrPort]bool) forward.Desired {
 	d.Services = maps.Clone(d.Services)
 	for key, service := range d.Services {
-		smaller := *service // its shares count only the peers that stay
+		smaller := *service // traffic shares need no adjustment, because they apply only to the listed endpoints
 		smaller.Peers = slices.DeleteFunc(slices.Clone(service.Peers), func(p forward.Peer) bool { return excluded[p.Address] })
 		d.Services[key] = &smaller
 	}
