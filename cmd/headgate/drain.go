@@ -51,7 +51,7 @@ are left.` + exitCodesOfVIPCommands,
 	return cmd
 }
 
-// awaitConnections shows the number of open connections to the VIPs until it is zero, or limit has passed.
+// awaitConnections shows the number of open connections to the virtual IP addresses (VIPs) until it reaches zero or the timeout passes.
 func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
 	s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
@@ -59,7 +59,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	}
 	for _, v := range s.VIPs {
 		if string(v.Owner) == string(s.Host) {
-			return nil // this host still accepts new connections
+			return nil // this host still owns a VIP and gets new connections, so waiting is pointless
 		}
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)

@@ -28,7 +28,8 @@ func newExplain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain URL",
 		Short: "Show how a request is routed, and why",
-		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, endpoints, certificate and filters.
+		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, endpoints, ` +
+			`certificate and filters.
 If the request gets an error, it shows why, with the known problems of the objects involved. The result comes first.
 
 The result comes from the running proxy, which parses and routes the request as HTTP/1.1 but does not send it to a
@@ -79,7 +80,7 @@ Exit codes:
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
 	load := runningConfig
-	if cmd.Flags().Changed("manifests") { // builds a gateway from the file, instead of asking the daemon
+	if cmd.Flags().Changed("manifests") { // a temporary proxy is built from the configuration, so the file must be valid
 		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.NoSource) }
 	}
 	c, err := load(cmd)
@@ -113,6 +114,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	return nil
 }
 
+// explainError attaches the command's exit code to an error.
 func explainError(err error) error {
 	switch {
 	case errors.Is(err, explain.ErrQuestion):

@@ -15,7 +15,7 @@ import (
 	"headgate/sync/assemble"
 )
 
-// keyFlag is a flag that stands for a key of the configuration.
+// keyFlag is a command-line flag that overrides one key of the configuration.
 type keyFlag struct{ name, key, usage string }
 
 // keyFlags lists the keys that have a flag of their own. --set covers all keys.
@@ -35,7 +35,7 @@ func keyFlags() []keyFlag {
 	}
 }
 
-// allConfigFlags adds --config, --set and all of keyFlags.
+// addAllConfigFlags adds --config, --set and all flags of keyFlags to a command.
 func allConfigFlags(cmd *cobra.Command) {
 	names := make([]string, 0, len(keyFlags()))
 	for _, f := range keyFlags() {
@@ -44,7 +44,7 @@ func allConfigFlags(cmd *cobra.Command) {
 	configFlags(cmd, names...)
 }
 
-// configFlags adds --config, --set and the named ones among keyFlags.
+// addConfigFlags adds --config, --set and the named flags of keyFlags to a command.
 func configFlags(cmd *cobra.Command, names ...string) {
 	flags := cmd.Flags()
 	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
@@ -62,14 +62,15 @@ func configFlags(cmd *cobra.Command, names ...string) {
 	}
 }
 
-// acceptFormerFlags keeps --peer and --cluster of release 0.2 working, without listing them in the help.
+// acceptFormerFlags accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
 func acceptFormerFlags(cmd *cobra.Command) {
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(cmp.Or(map[string]string{"peer": "member", "cluster": "group"}[name], name))
 	})
 }
 
-// loadConfig merges file, environment and the flags that were given.
+// loadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of
+// objects, such as a cluster.
 func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
 	overrides, err := givenFlags(cmd)
 	if err != nil {
@@ -83,6 +84,7 @@ func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
 	return c, nil
 }
 
+// flagOverrides returns the configuration keys that the user has set with --set or with one of the keyFlags.
 func givenFlags(cmd *cobra.Command) ([]config.Override, error) {
 	var overrides []config.Override
 	flags := cmd.Flags()
@@ -112,7 +114,7 @@ func givenFlags(cmd *cobra.Command) ([]config.Override, error) {
 	return overrides, nil
 }
 
-// configLoader returns the loader that can fall back to the last accepted configuration.
+// configLoader returns a loader that can fall back to the last configuration that the daemon has accepted, if the file is invalid.
 func configLoader(cmd *cobra.Command) acceptedconfig.Loader {
 	return acceptedconfig.Loader{
 		NamedFile: cmd.Flag("config").Value.String(),

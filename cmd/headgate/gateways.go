@@ -35,7 +35,7 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"name": args}
 			if len(args) == 0 && output == textOutput {
-				query.Set("routes", "20")
+				query.Set("routes", "20") // limit the routes shown for each Gateway
 			}
 			list, err := callAPI[gateways.List](cmd, admin.Request{Method: http.MethodGet, Path: "/gateways?" + query.Encode()})
 			if err != nil {

@@ -31,7 +31,8 @@ func newGossipGenkey() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "genkey",
 		Short: "Create a new secret",
-		Long: `genkey creates a secret of 32 random bytes. Write it to a file that only root and the daemon can read (mode 0600 or 0640), copy that
+		Long: `genkey creates a secret of 32 random bytes. Write it to a file that only root and the daemon can read ` +
+			`(mode 0600 or 0640), copy that
 file to all hosts, and name it in the configuration (gossip.keyFile). An existing file is never overwritten.
 
 Exit codes:
@@ -142,6 +143,7 @@ Exit codes:
 	return cmd
 }
 
+// runKeyRotation sends the rotation request and prints the result. It also prints the result after a failure, to show what each host did.
 func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string) (gossip.Rotation, error), as output) error {
 	r, err := ask(cmd.Context(), socket)
 	if errors.Is(err, gossip.ErrUnreachable) {
@@ -159,7 +161,7 @@ func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string)
 	return nil
 }
 
-// gossipSocket is the admin socket of the VIP process.
+// gossipSocket returns the path of the admin socket of the VIP process, which runs the gossip.
 func gossipSocket(cmd *cobra.Command) (string, error) {
 	c, err := runningConfig(cmd)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// setupFlags are the flags that init and join share.
+// setupFlags holds the flags that `headgate init` and `headgate join` share. Both commands write the first configuration of a host.
 type setupFlags struct {
 	config     string
 	kubeconfig string
@@ -54,7 +54,7 @@ func (f *setupFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.force, "force", false, "replace an existing configuration, and keep a backup")
 }
 
-// validate refuses --start with a file that the units would not read.
+// validate rejects --start if the configuration is written to a path that the systemd units do not read.
 func (f *setupFlags) validate() error {
 	if f.start && filepath.Clean(f.config) != config.DefaultFile {
 		return fmt.Errorf("--start: the systemd units read %s: leave out --config or --start", config.DefaultFile)
@@ -62,7 +62,8 @@ func (f *setupFlags) validate() error {
 	return nil
 }
 
-// startUnits returns once the daemon has read its source. It restarts the units, so that they also use a replaced configuration.
+// startUnits enables and starts headgate's systemd units, and returns once the daemon has read its objects. It uses "restart", so that
+// units which are already running pick up the new configuration.
 func startUnits(cmd *cobra.Command) error {
 	cmd.PrintErrln("starting headgate; if this takes long, 'headgate status' in another terminal shows why")
 	for _, args := range [][]string{{"enable", "headgate"}, {"restart", "headgate"}, {"restart", "headgate-vip"}} {
@@ -83,7 +84,7 @@ func (f *setupFlags) how() setup.Writing {
 	return setup.New
 }
 
-// beside is the path of a file next to the configuration.
+// pathInConfigDir returns the absolute path of a file in the directory of the configuration file.
 func (f *setupFlags) beside(name string) (string, error) {
 	dir, err := filepath.Abs(filepath.Dir(f.config))
 	if err != nil {
@@ -92,8 +93,8 @@ func (f *setupFlags) beside(name string) (string, error) {
 	return filepath.Join(dir, name), nil
 }
 
-// source returns the path of the kubeconfig, and the content to write there (nil if the file is already in place). Call it after
-// any prompts.
+// prepareKubeconfig checks that the flags name at most one source of objects. It returns the path of the kubeconfig, or "" if no
+// cluster is read, and the content to write there, or nil if the file is already in place. Call it after the prompts.
 func (f *setupFlags) source() (path string, text []byte, err error) {
 	access := f.access != setup.Access{}
 	given := 0
@@ -121,7 +122,7 @@ func (f *setupFlags) source() (path string, text []byte, err error) {
 		}
 		text, err = setup.CopyKubeconfig(absolute)
 		if filepath.Dir(absolute) == filepath.Dir(path) {
-			return absolute, nil, err // it was only read to validate it
+			return absolute, nil, err // no copy is needed; the file was read only to validate it
 		}
 	default:
 		return "", nil, nil
@@ -129,6 +130,7 @@ func (f *setupFlags) source() (path string, text []byte, err error) {
 	return path, text, err
 }
 
+// manifestDirs returns the absolute paths of the --manifests folders, and checks that they exist.
 func (f *setupFlags) folders() ([]string, error) {
 	list := make([]string, len(f.manifests))
 	for i, dir := range f.manifests {
@@ -147,7 +149,8 @@ func (f *setupFlags) folders() ([]string, error) {
 	return list, nil
 }
 
-// network derives the interface and this host's address from the addresses of setup.Neighbours, unless flags give them.
+// detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own network, such as
+// its virtual IP addresses (VIPs).
 func (f *setupFlags) network(vips []string) error {
 	if len(vips) == 0 || f.iface != "" && f.address != "" {
 		return nil
@@ -278,7 +281,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	return nextSteps(cmd, c, f.config)
 }
 
-// ask asks for what no flag has set.
+// prompt asks the user for the values that no flag has set.
 func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	if f.controlPlane != "" {
 		return nil // the cluster may not exist yet, and other VIPs are optional
@@ -297,7 +300,7 @@ func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	if err != nil || len(f.vips) == 0 {
 		return err
 	}
-	bgp, _ := f.routers.Into(config.BGP{}) // run reports it
+	bgp, _ := f.routers.Into(config.BGP{}) // run reports this error later
 	if err := f.askInterface(ctx, t, setup.Neighbours(config.VIP{Addresses: f.vips}, bgp)); err != nil {
 		return err
 	}
@@ -311,7 +314,7 @@ func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	return err
 }
 
-// askSource asks for a kubeconfig where no flag names a source.
+// promptForKubeconfig asks for a kubeconfig, unless a flag already names a source of objects.
 func (f *setupFlags) askSource(ctx context.Context, t *setup.Terminal) error {
 	if f.kubeconfig != "" || f.access != (setup.Access{}) || len(f.manifests) > 0 || f.standalone {
 		return nil
@@ -334,7 +337,7 @@ func (f *setupFlags) askSource(ctx context.Context, t *setup.Terminal) error {
 	return err
 }
 
-// askInterface asks which interface carries the VIPs where no flag says so.
+// promptForInterface asks which interface carries the VIPs, unless --interface is set.
 func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips []string) error {
 	if f.iface != "" || len(vips) == 0 {
 		return nil
@@ -360,7 +363,8 @@ func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips [
 	return err
 }
 
-// write writes the configuration last, so that it never refers to a file that is missing.
+// writeFiles writes the kubeconfig, the group's secret and the configuration. The configuration comes last, so that it never refers to
+// a missing file.
 func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) error {
 	if kubeconfig != nil {
 		backup, err := setup.WriteSecret(c.Kubeconfig, kubeconfig, f.how())
@@ -385,7 +389,7 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 	return err
 }
 
-// printWritten ignores errors: a failed message must not fail the command.
+// printWritten tells the user that a file was written. It ignores errors, because a lost message must not fail the command.
 func printWritten(w io.Writer, path, backup string) {
 	if backup != "" {
 		_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup)

@@ -59,7 +59,7 @@ Exit codes:
 	return cmd
 }
 
-// maxString bounds what is read from standard input.
+// maxJoinStringBytes limits how much is read from standard input.
 const maxString = 64 << 10
 
 func joinString(cmd *cobra.Command, args []string) (string, error) {
@@ -73,7 +73,7 @@ func joinString(cmd *cobra.Command, args []string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the string from standard input: %w", err)
 	}
-	// The whole line of init may have been copied.
+	// The user may have pasted the whole command that init has printed.
 	return strings.TrimPrefix(strings.TrimSpace(string(text)), "headgate join "), nil
 }
 
@@ -95,6 +95,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if j.BGP, err = f.routers.Into(j.BGP); err != nil {
 		return usageError(err)
 	}
+	// These addresses lie in the host's own network, and so reveal which interface to use.
 	vips := setup.Neighbours(setup.WithControlPlane(config.VIP{Addresses: j.Addresses, Groups: j.Groups}, j.ControlPlane), j.BGP)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
@@ -135,6 +136,7 @@ func joinedVIPs(j setup.Join) []string {
 	return vips
 }
 
+// buildConfig combines the group's settings from the join string with this host's flags. It also returns the kubeconfig to write, if any.
 func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubeconfig []byte, err error) {
 	if err := f.network(vips); err != nil {
 		return c, nil, err
@@ -178,7 +180,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, j setup.
 	return nil
 }
 
-// print shows the string of a host that is set up.
+// showJoinString implements --show: it prints the join string of a host that is already set up.
 func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return usageError(errors.New("--show takes no string: it prints one"))
@@ -221,7 +223,7 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	}
 	status, err := gossip.Ask(cmd.Context(), paths.Socket)
 	if err != nil || len(status.Keys) == 0 {
-		return secrets[0], nil //nolint:nilerr // nobody runs who could say more
+		return secrets[0], nil //nolint:nilerr // the VIP process is not running
 	}
 	if first, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
 		secrets = append(secrets, first...)

@@ -77,6 +77,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	// Unless the user has chosen the classes, also check the Ingresses of the class nginx.
 	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !saysWhichClass(cmd)
 	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
 	if err != nil {
@@ -95,10 +96,11 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	return printWithFaults(cmd, as, report, printer, faults)
 }
 
-// saysWhichClass reports whether a configuration file or a flag decides which Ingresses are ours.
+// classIsConfigured reports whether a configuration file or a flag determines which Ingress classes headgate serves.
 func saysWhichClass(cmd *cobra.Command) bool {
-	file, _ := configLoader(cmd).Path()          // loadConfig has found it
-	sets, _ := cmd.Flags().GetStringArray("set") // likewise
+	// Both errors are ignored, because loadConfig has already reported them.
+	file, _ := configLoader(cmd).Path()
+	sets, _ := cmd.Flags().GetStringArray("set")
 	return file != "" || cmd.Flags().Changed("ingress-class") || slices.ContainsFunc(sets, func(s string) bool {
 		return strings.HasPrefix(s, "takeOverIngressNginx=") || strings.HasPrefix(s, "ingressClass=")
 	})

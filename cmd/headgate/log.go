@@ -16,14 +16,15 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// newLogger logs to w, or to systemd's journal if log.format says so and standard error is connected to it (JOURNAL_STREAM,
-// systemd.exec(5)). It also receives the log of client-go. The level may be changed at any time.
+// newLogger returns a logger that writes to w. With log.format "journal", it writes to systemd's journal instead if the process runs
+// under systemd (JOURNAL_STREAM in systemd.exec(5)). client-go's log is redirected to the same logger. The returned level may be
+// changed at any time.
 func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) {
 	return newQueuedLogger(c, w, nil)
 }
 
-// newQueuedLogger is newLogger for the long-running processes, which a stalled journal must not stop. Flush the queue before exiting.
-// With a nil queue, the logger writes directly.
+// newQueuedLogger is like newLogger, but writes through a queue, so that a stalled journal cannot block a long-running process. Flush
+// the queue before exiting. With a nil queue, the logger writes directly.
 func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
 	toJournal := isJournal(w)
 	if queue != nil {
@@ -59,7 +60,7 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 	return log, level, nil
 }
 
-// withRoom repeats the key "component" as "room", its name in releases 0.1 and 0.2.
+// legacyKeyHandler logs the attribute "component" a second time as "room", which was its name in releases 0.1 and 0.2.
 type withRoom struct{ slog.Handler }
 
 func (h withRoom) WithAttrs(attrs []slog.Attr) slog.Handler {
@@ -69,7 +70,7 @@ func (h withRoom) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return withRoom{h.Handler.WithAttrs(attrs)}
 }
 
-// journalKey makes a key that the journal accepts: upper case, digits and '_'.
+// journalKey converts a key to the characters that the journal accepts: upper-case letters, digits and '_'.
 func journalKey(key string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

@@ -13,7 +13,7 @@ import (
 	"headgate/config"
 )
 
-// theVIP is the argument of --process that means the VIP process.
+// These are the values of --process: the daemon, and the process that manages the virtual IP addresses.
 const (
 	theDaemon = "daemon"
 	theVIP    = "vip"
@@ -47,7 +47,7 @@ Exit codes:
 			if which != theDaemon && which != theVIP {
 				return usageError(fmt.Errorf("--process %q: write daemon or vip", which))
 			}
-			var wanted config.LogLevel
+			var wanted config.LogLevel // empty: only show the level
 			if len(args) > 0 {
 				if wanted, err = loglevel.Parse(args[0]); err != nil {
 					return usageError(err)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The prefixes with which a line tells the journal its priority (sd-daemon(3)). The journal removes them.
+// A line that starts with one of these prefixes gets that priority in systemd's journal, which removes the prefix (sd-daemon(3)).
 const (
 	errorPriority   = "<3>"
 	warningPriority = "<4>"

@@ -1,5 +1,5 @@
-// Command headgate is the edge gateway: the daemon and the tools around it. It parses flags, calls the other packages and prints
-// their results. Each subcommand is a file.
+// Command headgate is an edge gateway for Kubernetes. This one binary contains the daemon and all tools around it. This package only
+// parses flags, calls the other packages and prints their results. Each subcommand has its own file.
 package main
 
 import (
@@ -23,7 +23,7 @@ var version = "unknown"
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C exits at once
-	// client-go would print its own lines between a command's output. Commands that have a log route them there instead.
+	// Discard client-go's log, which would otherwise be mixed into a command's output. Commands that have a logger redirect it there.
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
 	os.Exit(execute(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }

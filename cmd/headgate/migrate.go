@@ -89,7 +89,7 @@ type convertFlags struct {
 	inPlace   inPlaceFlags
 }
 
-// convertWith makes cmd convert the objects of some products.
+// setUpConvertCommand adds the flags and the run function that make cmd convert the objects of the given gateway products.
 func convertWith(cmd *cobra.Command, of []framework.Product) *cobra.Command {
 	f := &convertFlags{Options: convert.Options{Products: of}}
 	cmd.Args = cobra.ArbitraryArgs
@@ -139,6 +139,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	f.generatedObjects = result.Objects
 	f.closed = outputdir.ClosingCausesOf(result.Routes)
+	// Merge the user's edits of an earlier objects.yaml into the new one.
 	objects, onEdits := outputdir.KeepEdits(f.out, result.Objects, f.closed)
 	result.Findings = report.Sorted(append(result.Findings, onEdits...))
 	written := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
@@ -151,8 +152,8 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	return &exitError{code: exitFailed}
 }
 
-// readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion asks for them, and onSecretError
-// receives the errors of that. All errors have an exit code.
+// readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion needs them, and errors in
+// fetching them go to onSecretError. All errors carry an exit code.
 func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
 	cluster, err := clusterinput.NewReader(f.kubeconfig, version, func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
@@ -185,7 +186,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	return clusterError(err)
 }
 
-// readFiles checks the flags first.
+// readFiles validates the flags, and then reads the input files and folders.
 func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Files, error) {
 	if err := f.check(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", outputdir.SecretsFile); err != nil {
 		return nil, err

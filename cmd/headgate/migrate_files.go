@@ -18,15 +18,16 @@ import (
 	"headgate/ops/setup"
 )
 
-// migrationFlags are those of the migrations that read a cluster or files, and write a folder with a report.
+// migrationFlags holds the flags that the `headgate migrate` commands share. These commands read a cluster or files, and write their
+// results and a report into a folder.
 type migrationFlags struct {
 	kubeconfig, namespace, out string
 	set, accept                []string
 	force                      bool
 	output                     output
-	// generatedObjects is objects.yaml before a person's edits were merged into it.
+	// generatedObjects is the content of objects.yaml before the user's edits from an earlier run were merged into it.
 	generatedObjects []byte
-	// closed has the causes that close routes in generatedObjects.
+	// closed holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
 	closed outputdir.ClosingCauses
 }
 
@@ -42,7 +43,8 @@ func (f *migrationFlags) define(cmd *cobra.Command) {
 	outputFlag(cmd, &f.output)
 }
 
-// check takes the names of the files that will be written beside the report.
+// validate checks the flags, and that no output file would be overwritten without --force. inputPaths are the command's arguments, and
+// outputFiles names the files that will be written in addition to the report.
 func (f *migrationFlags) check(paths []string, files ...string) error {
 	if len(paths) == 0 && f.kubeconfig == "" {
 		return errors.New("nothing to read: give --kubeconfig FILE, files or folders, or - for standard input")
@@ -59,7 +61,7 @@ func (f *migrationFlags) check(paths []string, files ...string) error {
 	return nil
 }
 
-// finish writes the files and the report, and prints that, or answer as JSON.
+// writeResults writes the files and the report into the output folder. It then prints the report, or with -o json the value result.
 func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
 	files["report.txt"] = page.Text()

@@ -96,6 +96,7 @@ func parseGateway(text string) (key snapshot.Key, _ error) {
 	return key, nil
 }
 
+// translate converts the Ingresses and prints the result. It fails if a rule fails closed or a feature could not be translated.
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
 	m, err := ingresses.Translate(input, f.Options)
 	if err != nil {
@@ -114,7 +115,7 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 	return err
 }
 
-// readFileOrStdin also gives the name for messages.
+// readFileOrStdin reads a file, or standard input for "-". It also returns the name to use in messages.
 func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []byte, err error) {
 	if file == "-" {
 		content, err = io.ReadAll(cmd.InOrStdin())

@@ -26,7 +26,8 @@ func newMigrateIngressNginx() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ingress-nginx [FILE|FOLDER...]",
 		Short: "Prepare the move from ingress-nginx, and report what it changes",
-		Long: `ingress-nginx reads a controller's Deployment or DaemonSet, its ConfigMaps and Service, and its Ingresses: from a cluster, from files
+		Long: `ingress-nginx reads a controller's Deployment or DaemonSet, its ConfigMaps and Service, and its Ingresses: ` +
+			`from a cluster, from files
 and folders, or from standard input (-). Files win over the cluster. In folders it follows Kustomize, Flux and Argo CD, and
 reads the values of a Helm release of ingress-nginx. It changes neither files nor cluster, and writes these files:
 
@@ -51,7 +52,8 @@ Exit codes:
   helm get manifest -n ingress-nginx ingress-nginx | headgate migrate ingress-nginx -n ingress-nginx - ./apps
   headgate migrate ingress-nginx ./cluster --class-address internal=10.0.0.10 --class-address external=192.0.2.10
   headgate migrate ingress-nginx ./cluster --controller ingress-internal/controller --out internal
-  headgate migrate ingress-nginx ./cluster --force --set vip.interface=eth0 --set vip.addresses=192.0.2.10 --set gossip.members=192.0.2.11,192.0.2.12`,
+  headgate migrate ingress-nginx ./cluster --force --set vip.interface=eth0 --set vip.addresses=192.0.2.10 ` +
+			`--set gossip.members=192.0.2.11,192.0.2.12`,
 		RunE: f.run,
 	}
 	f.define(cmd)
@@ -75,6 +77,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return usageError(err)
 	}
+	// Derive the controller from Helm values only if no cluster is read, because the cluster has the real objects.
 	if releases := input.AddFiles(sources); f.kubeconfig == "" {
 		input.AddReleases(releases)
 	} else if err := f.readCluster(cmd.Context(), input); err != nil {
@@ -107,7 +110,8 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 	if err := cluster.List(ctx, ingressnginx.ListedKinds(), add); err != nil {
 		return clusterError(err)
 	}
-	for range 2 { // the first ConfigMaps may name others
+	// Fetch the referenced objects in two rounds, because a ConfigMap from the first round may reference further ConfigMaps.
+	for range 2 {
 		wanted, err := input.Wanted(f.Options)
 		if err != nil {
 			return usageError(err)
