@@ -17,24 +17,28 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// The accounts of a host with the package, by numbers that nobody has.
+// packagePasswd and packageGroups are /etc/passwd and /etc/group of a host on which the headgate package is installed. The IDs are
+// unlikely to exist on the test machine:
+//   - 4711 is the daemon's user, headgate, and 4712 is its group.
+//   - 4714 is nginx's user and group, headgate-proxy. The daemon's user is also in this group.
+//   - 10 is an unrelated group.
 const accounts = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\nheadgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
 
 const groups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\nwheel:x:10:ann\n"
 
-// packaged is root on a host with the package.
+// newPackagedHostChecker returns a checker that runs as root on a host with the package's accounts.
 func packaged(t *testing.T) *run {
 	t.Helper()
-	needs.OrSkip(t, needs.Root()) // only root may look as somebody else
+	needs.OrSkip(t, needs.Root()) // only root can test file access as another user
 	return subject(t, host(t, map[string]string{"etc/passwd": accounts, "etc/group": groups}))
 }
 
-// owned makes a file in a folder that everybody may enter.
+// createOwnedFile creates a file with the given mode and owner, in a temporary folder that every user may enter. It returns the path.
 func owned(t *testing.T, name string, mode fs.FileMode, uid, gid int) string {
 	t.Helper()
 	dir := t.TempDir()
 	for d := dir; d != os.TempDir() && d != "/"; d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // see above
+		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // other users must be able to reach the file
 			t.Fatal(err)
 		}
 	}
@@ -56,12 +60,13 @@ func give(t *testing.T, path string, mode fs.FileMode, uid, gid int) {
 	}
 }
 
-// Root can read everything: what counts is whether the daemon can, and whether nobody else can.
+// A secret file must be readable by the daemon's user, and not by other users. The check runs as root, which can read every file, so
+// it must not rely on its own access.
 func TestSecretFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode     fs.FileMode
 		uid, gid int
-		want     string
+		want     string // part of the finding, as "verdict message -> fix"; "" means no finding
 	}{
 		"as the package wants it":  {0o640, 0, 4712, ""},
 		"the daemon's own":         {0o600, 4711, 0, ""},
@@ -92,7 +97,8 @@ func TestAFolderKeepsTheDaemonOut(t *testing.T) {
 	says(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
 }
 
-// Without the package's account, or where the daemon runs nginx itself, whoever asks looks for himself.
+// File access is checked as the current user in two cases: if the host has no headgate account, and in managed mode, in which the
+// daemon starts nginx itself.
 func TestNobodyElseToLookFor(t *testing.T) {
 	file := owned(t, "kubeconfig", 0o600, os.Geteuid(), os.Getegid())
 	alone := subject(t, host(t, map[string]string{"etc/passwd": "root:x:0:0::/:/bin/sh\n"}))
@@ -102,7 +108,7 @@ func TestNobodyElseToLookFor(t *testing.T) {
 	managed.Config.Proxy.Mode = config.Managed
 	managed.secretFile(file, "credentials")
 	says(t, managed)
-	if err := os.Chmod(file, 0o644); err != nil { //nolint:gosec // it is what is looked for
+	if err := os.Chmod(file, 0o644); err != nil { //nolint:gosec // the check must detect this mode
 		t.Fatal(err)
 	}
 	alone.secretFile(file, "credentials")
@@ -120,6 +126,8 @@ func TestManagedProxyIsAcceptedOnAHostWithThePackage(t *testing.T) {
 	}
 }
 
+// The daemon must also be able to read the files that the kubeconfig's current context refers to. All four belong to root, and only
+// ca.crt is readable by others. The missing file of the unused cluster "other" must not be reported.
 func TestFilesThatAKubeconfigNames(t *testing.T) {
 	r := packaged(t)
 	file := owned(t, "kubeconfig", 0o644, 0, 0)
@@ -132,7 +140,8 @@ func TestFilesThatAKubeconfigNames(t *testing.T) {
 		give(t, path, mode, 0, 0)
 	}
 	text := `{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: c, user: u}}],
-clusters: [{name: c, cluster: {server: "https://192.0.2.1", certificate-authority: ca.crt}}, {name: other, cluster: {server: "https://192.0.2.2", certificate-authority: /none}}],
+clusters: [{name: c, cluster: {server: "https://192.0.2.1", certificate-authority: ca.crt}},
+    {name: other, cluster: {server: "https://192.0.2.2", certificate-authority: /none}}],
 users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certificate: client.crt}}]}`
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -146,7 +155,7 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 	)
 }
 
-// The configuration is read by the commands that start nginx, too.
+// The commands that start nginx also read the configuration, and they run as headgate-proxy.
 func TestTheConfigurationIsForBothUsers(t *testing.T) {
 	r := packaged(t)
 	r.File = owned(t, "headgate.yaml", 0o640, 0, 4712)
@@ -154,6 +163,8 @@ func TestTheConfigurationIsForBothUsers(t *testing.T) {
 	says(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+" is closed to it -> chmod 0644 "+r.File)
 }
 
+// The state folder is first missing, then owned by root, and then owned by the daemon. Setting r.lines to nil discards the findings of
+// the previous step.
 func TestFoldersOfTheDaemon(t *testing.T) {
 	r := packaged(t)
 	dir := filepath.Join(filepath.Dir(owned(t, "x", 0o600, 0, 0)), "state")
@@ -170,7 +181,7 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	r.folder(dir, private)
 	says(t, r, "ok "+dir+" is writable, mode 0750")
 
-	// A chown of a link that the daemon's user has made would give that user what it leads to.
+	// For a symlink that the daemon's user has created, the fix must not be chown. That would give the user the link's target, here /etc.
 	link := filepath.Join(dir, "proxy")
 	if err := errors.Join(os.Symlink("/etc", link), os.Lchown(link, 4711, 4712)); err != nil {
 		t.Fatal(err)
@@ -179,6 +190,7 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	r.folder(link, private)
 	says(t, r, "fail "+link+" is a link of user 4711, and should be a folder -> rm "+link)
 
+	// A folder of manifests that only root may enter is reported, too.
 	r.lines = nil
 	r.Config.Manifests = []string{filepath.Join(dir, "site")}
 	if err := os.Mkdir(r.Config.Manifests[0], 0o700); err != nil {
@@ -188,13 +200,14 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	says(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site", "ok "+dir+"/site: 0 Ingresses")
 }
 
-// An nginx -t that root has typed gives nginx's folders of temporary files to nobody.
+// If an administrator runs "nginx -t" as root, nginx gives its temporary folders to the user "nobody". The running proxy then cannot
+// write to them.
 func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	r := packaged(t)
 	r.Config.RuntimeDir = filepath.Dir(owned(t, "x", 0o644, 0, 0))
 	body := filepath.Join(r.Config.RuntimeDir, "temp", "client_body")
 	for _, dir := range []string{filepath.Join(r.Config.RuntimeDir, "proxy"), body} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the daemon's user passes through
+		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the daemon's user must be able to enter
 			t.Fatal(err)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// The check of the files in the ACME settings reports four mistakes: an empty CA file, a DNS hook that does not exist, a key file for
+// external account binding (EAB) that holds more than the key, and a TSIG key that every user can read.
 func TestTheFilesOfACME(t *testing.T) {
 	root := host(t, map[string]string{"root.pem": "", "eab.key": "two words", "tsig.key": "a2V5\n"})
 	r := subject(t, root)
@@ -17,8 +19,9 @@ func TestTheFilesOfACME(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.acmeFiles(t.Context())
-	says(t, r)
+	says(t, r) // no findings: ACME is off until an email address is set
 	a.Email = "ops@example.com"
 	r.acmeFiles(t.Context())
+	// Each string describes one finding and starts with its verdict. "…" stands for omitted text.
 	says(t, r, "fail acme.caFile: ", "fail acme.dns.hook: …no such file", "fail acme.eab.keyFile: …the credential and nothing else", "warn …tsig.key holds a credential and may be read by others")
 }

@@ -9,7 +9,9 @@ import (
 	"headgate/config"
 )
 
-// installAcmeSh makes a PATH that has a link to an acme.sh, and the given programs. It returns the folder of everything.
+// installFakeAcmeSh creates a fake installation of the ACME client acme.sh in a temporary folder, and returns that folder. It has
+// three DNS provider scripts, of which dns_half lacks the function that removes a record. The credentials are written to dns.env. PATH
+// is changed so that it contains only the given programs.
 func installAcmeSh(t *testing.T, credentials string, programs ...string) string {
 	t.Helper()
 	files := map[string]string{
@@ -20,7 +22,7 @@ func installAcmeSh(t *testing.T, credentials string, programs ...string) string 
 		"dns.env":                      credentials,
 	}
 	for _, program := range programs {
-		files["bin/"+program+"@"] = "../share/acme.sh"
+		files["bin/"+program+"@"] = "../share/acme.sh" // a trailing "@" creates a symlink
 	}
 	root := host(t, files)
 	if err := os.Chmod(filepath.Join(root, "share/acme.sh"), 0o700); err != nil {
@@ -36,7 +38,7 @@ func TestAcmeSh(t *testing.T) {
 	for name, c := range map[string]struct {
 		provider, credentials string
 		programs              []string
-		want                  string // lines
+		want                  string // one finding per line, as "verdict message"; "…" stands for omitted text
 	}{
 		"all is well":          {"dns_shop", token, all, "ok acme.sh has the DNS provider dns_shop, in …share/dnsapi"},
 		"not installed":        {"dns_shop", token, nil, "fail acme.dns.acmeSh.program: acme.sh is not in PATH"},
@@ -64,7 +66,7 @@ func TestAcmeShThatTheSandboxHides(t *testing.T) {
 	root := installAcmeSh(t, "", "acme.sh", "curl", "openssl")
 	r.acmeSh(config.AcmeSh{Provider: "dns_shop"})
 	want := "fail the daemon (user headgate) cannot read …acme.sh"
-	if hiddenFromUnits(root) != "" { // the test's folder is usually below /tmp
+	if hiddenFromUnits(root) != "" { // the systemd sandbox hides /tmp, where the test's folder usually is
 		want = "fail the sandbox of headgate.service hides …acme.sh -> keep acme.sh in /opt"
 	}
 	says(t, r, want)

@@ -6,6 +6,8 @@ import (
 	"headgate/config"
 )
 
+// headgate reads MetalLB's resources. The check warns about an address pool that is advertised both on layer 2 (ARP) and by BGP. Here,
+// that is the pool named "both", whenever the L2Advertisement exists.
 func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
 	const pools = `---
 {apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {namespace: metallb, name: both}, spec: {addresses: [192.0.2.16/28]}}
@@ -21,6 +23,7 @@ func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
 {apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {namespace: metallb, name: tor},
   spec: {myASN: 1, peerASN: 2, peerAddress: 192.0.2.1}}
 `
+	// An expected finding has the form "verdict message -> fix", and "…" stands for omitted text.
 	for manifests, want := range map[string][]string{
 		pools + layer2 + peer: {"warn …will gain BGP in addition to ARP, with the peers tor: both -> add the edge hosts as neighbors"},
 		pools + layer2:        {"warn …this host has no BGP peer: both -> create a BGPPeer"},
@@ -29,6 +32,7 @@ func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
 		r := subject(t, t.TempDir())
 		r.Config.LoadBalancer.MetalLBNamespace = "metallb"
 		r.Config.Manifests = []string{host(t, map[string]string{"metallb.yaml": manifests})}
+		// checkProtection loads the manifests, which checkMetalLBPools needs. Its own findings are discarded.
 		r.protection(t.Context())
 		r.lines = nil
 		r.poolsWithBoth(t.Context())
@@ -36,10 +40,12 @@ func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
 	}
 }
 
+// VIPs that headgate announces by BGP are on the loopback interface. If FRR or BIRD runs on the same host and redistributes connected
+// routes without a filter, it announces those VIPs as well, so the doctor warns.
 func TestDoctorFindsRoutingDaemonThatAnnouncesLoopback(t *testing.T) {
 	const frr, bird = "etc/frr/frr.conf", "etc/bird/bird.conf"
 	for _, c := range []struct {
-		process, file, text string
+		process, file, text string // a running process (zebra is part of FRR), and the path and content of a configuration file
 		want                []string
 	}{
 		{"zebra", frr, "router bgp 1\n  redistribute connected\n", []string{"warn FRR…/etc/frr/frr.conf…-> add a route-map"}},
@@ -52,7 +58,7 @@ func TestDoctorFindsRoutingDaemonThatAnnouncesLoopback(t *testing.T) {
 	} {
 		r := subject(t, host(t, map[string]string{"proc/7/comm": c.process + "\n", c.file: c.text}))
 		r.routingDaemons(t.Context())
-		says(t, r) // nothing is announced by BGP
+		says(t, r) // no findings while headgate announces nothing by BGP
 		r.Config.BGP.Advertisements = []config.BGPAdvertisement{{}}
 		r.routingDaemons(t.Context())
 		says(t, r, c.want...)

@@ -27,9 +27,11 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// testNow is the fixed time that the checks see in these tests.
 var morning = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 
-// host makes a root of files; a name that ends in "@" is a link to the text.
+// writeFileTree writes files, given as path and content, to a temporary folder and returns that folder. Most tests use it as the root
+// of a fake host, with its own /proc and /etc. A path that ends in "@" becomes a symlink, and the content is its target.
 func host(t *testing.T, files map[string]string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -51,7 +53,9 @@ func host(t *testing.T, files map[string]string) string {
 	return root
 }
 
-// subject has folders of its own and the configuration of an empty file.
+// newTestChecker returns a checker, which runs the checks of "headgate check" and collects their findings in its field lines. It reads
+// the host's files below root, believes that it has UID 0, and finds every port free. Its configuration is the default, except for
+// temporary state and runtime folders and a single listener on port 80.
 func subject(t *testing.T, root string) *run {
 	t.Helper()
 	c := config.Default()
@@ -62,7 +66,8 @@ func subject(t *testing.T, root string) *run {
 	}}}
 }
 
-// says holds the lines against wanted beginnings "verdict message", in order; a fix is looked for behind " -> ".
+// expectFindings checks that the checker has exactly one finding for each pattern in want, in that order. A finding is formatted as
+// "verdict message -> fix", where the verdict is ok, warn or fail. It must contain the pattern, in which "…" stands for omitted text.
 func says(t *testing.T, r *run, want ...string) {
 	t.Helper()
 	var got []string
@@ -71,8 +76,9 @@ func says(t *testing.T, r *run, want ...string) {
 		if l.Fix != "" {
 			line += " -> " + l.Fix
 		}
+		// Warnings and failures must suggest a fix, and successes must not. Findings which say that something is "not known" are exempt.
 		if (l.Fix == "") != (l.Verdict == OK) && !strings.Contains(l.Message, "not known") {
-			t.Errorf("%q and its fix %q", l.Message, l.Fix)
+			t.Errorf("finding %q has the fix %q, which does not fit its verdict", l.Message, l.Fix)
 		}
 		got = append(got, line)
 	}
@@ -83,12 +89,14 @@ func says(t *testing.T, r *run, want ...string) {
 	for i := range want {
 		for part := range strings.SplitSeq(want[i], "…") {
 			if !strings.Contains(got[i], part) {
-				t.Errorf("line %d: %q does not hold %q", i, got[i], part)
+				t.Errorf("line %d: %q does not contain %q", i, got[i], part)
 			}
 		}
 	}
 }
 
+// procNetTCP is a sample of /proc/net/tcp. It has listeners (state 0A) on 0.0.0.0:80 and 127.0.0.1:8080, with the inodes 4001 and
+// 4002, and one established connection.
 const tcp = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4001 1 0000000000000000 100 0 0 10 0
    1: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4002 1 0000000000000000 100 0 0 10 0
@@ -96,9 +104,13 @@ const tcp = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when 
 broken line
 `
 
-const tcp6 = `  sl  local_address                         remote_address                        st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 00000000000000000000000000000000:01BB 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4004 1 0000000000000000 100 0 0 10 0
-   1: B80D0120000000000000000001000000:0050 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4005 1 0000000000000000 100 0 0 10 0
+// procNetTCP6 is a sample of /proc/net/tcp6, with listeners on [::]:443 and [2001:db8::1]:80.
+const tcp6 = `  sl  local_address                         remote_address                        st ` +
+	`tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 00000000000000000000000000000000:01BB 00000000000000000000000000000000:0000 0A ` +
+	`00000000:00000000 00:00000000 00000000     0        0 4004 1 0000000000000000 100 0 0 10 0
+   1: B80D0120000000000000000001000000:0050 00000000000000000000000000000000:0000 0A ` +
+	`00000000:00000000 00:00000000 00000000     0        0 4005 1 0000000000000000 100 0 0 10 0
 `
 
 func TestParseSockets(t *testing.T) {
@@ -147,6 +159,8 @@ func TestConflict(t *testing.T) {
 	}
 }
 
+// On the fake host, the distribution's nginx (PIDs 700 and 701) listens on port 80, and python3 (PID 702) on port 8080. No visible
+// process owns the socket on port 443.
 func TestListeners(t *testing.T) {
 	root := host(t, map[string]string{
 		"proc/net/tcp": tcp, "proc/net/tcp6": tcp6,
@@ -174,6 +188,7 @@ func TestListeners(t *testing.T) {
 		"ok ports below 1024 (443, 80) can be opened",
 	)
 
+	// An nginx that was started with the nginx.conf in headgate's runtime folder is headgate's own proxy, and may hold the port.
 	ours := subject(t, root)
 	ours.Host.Bind = r.Host.Bind
 	if err := os.WriteFile(filepath.Join(root, "proc/700/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+ours.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
@@ -183,6 +198,8 @@ func TestListeners(t *testing.T) {
 	says(t, ours, "ok held by our own proxy: 0.0.0.0:80", "ok ports below 1024")
 }
 
+// A user other than root can open port 80 only if a sysctl allows it, or with CAP_NET_BIND_SERVICE (bit 0x400 of CapEff). In managed
+// mode, headgate starts nginx itself, so the check fails. In external mode, nginx is started separately, so the check only warns.
 func TestPrivileges(t *testing.T) {
 	for name, c := range map[string]struct {
 		files map[string]string
@@ -211,14 +228,14 @@ func TestBindOnThisHost(t *testing.T) {
 	}
 	taken := netip.MustParseAddrPort(l.Addr().String())
 	if err := bind(taken); !errors.Is(err, unix.EADDRINUSE) {
-		t.Errorf("taken: %v", err)
+		t.Errorf("binding a port in use: got %v, want EADDRINUSE", err)
 	}
 	_ = l.Close()
 	if err := bind(taken); err != nil {
-		t.Errorf("free: %v", err)
+		t.Errorf("binding a free port: %v", err)
 	}
 	if err := bind(netip.MustParseAddrPort("192.0.2.1:80")); !errors.Is(err, unix.EADDRNOTAVAIL) {
-		t.Errorf("another host's: %v", err)
+		t.Errorf("binding another host's address: got %v, want EADDRNOTAVAIL", err)
 	}
 }
 
@@ -231,6 +248,7 @@ func TestProxyIsMissing(t *testing.T) {
 	says(t, other, "fail no nginx found… -> install OpenResty, or nginx with its Lua module")
 }
 
+// An enabled nginx.service or openresty.service gets a warning if it would compete with headgate for port 80.
 func TestStockService(t *testing.T) {
 	root := host(t, map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service"})
 	r := subject(t, root)
@@ -241,7 +259,7 @@ func TestStockService(t *testing.T) {
 	r.stockServices()
 	says(t, r)
 
-	// Our package's drop-in keeps it off, unless somebody has masked that.
+	// The headgate package installs a systemd drop-in that keeps nginx.service from starting. The warning returns if the drop-in is masked.
 	const dropIn = "systemd/system/nginx.service.d/50-headgate.conf"
 	enabled := map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service", "usr/lib/" + dropIn: ""}
 	r = subject(t, host(t, enabled))
@@ -257,7 +275,7 @@ func TestStockService(t *testing.T) {
 	says(t, r, "warn openresty.service is enabled and takes port 80… -> systemctl disable --now openresty.service")
 }
 
-// TestWhichProxyRuns: where there are two, it is said which one and why, and when the running one is not it.
+// If both nginx and OpenResty are installed, the check says which binary is used and why. It fails if the other binary is running.
 func TestWhichProxyRuns(t *testing.T) {
 	const nginx, openResty = "/usr/sbin/nginx", "/usr/local/openresty/nginx/sbin/nginx"
 	r := subject(t, host(t, map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
@@ -274,6 +292,7 @@ func TestWhichProxyRuns(t *testing.T) {
 		r.choice(c.found)
 		says(t, r, c.want...)
 	}
+	// With this PID file, process 700 counts as the running proxy.
 	pid := filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid")
 	if err := errors.Join(os.MkdirAll(filepath.Dir(pid), 0o700), os.WriteFile(pid, []byte("700\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -301,6 +320,7 @@ func TestProxyLacksFeatures(t *testing.T) {
 
 func TestPortsOfHTTP3(t *testing.T) {
 	const head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n"
+	// caddy holds UDP port 443 (01BB in hexadecimal).
 	root := host(t, map[string]string{
 		"proc/net/tcp": "", "proc/net/udp": head + "  1: 00000000:01BB 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 5001 2 0 0\n",
 		"proc/800/fd/6@": "socket:[5001]", "proc/800/comm": "caddy\n", "proc/800/cmdline": "caddy run",
@@ -318,20 +338,22 @@ func TestPortsOfHTTP3(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.datagrams()
-	says(t, r) // our own proxy has it
+	says(t, r) // the port now belongs to headgate's own proxy
 }
 
 func TestFolders(t *testing.T) {
+	// Missing folders are fine, and the check must not create them.
 	r := subject(t, "")
 	r.folders(t.Context())
 	missing := " does not exist; the daemon makes it"
 	says(t, r, "ok "+r.Config.StateDir+missing, "ok "+r.Config.RuntimeDir+missing, "MiB are left for ")
 	for _, dir := range []string{r.Config.StateDir, r.Config.RuntimeDir} {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s was made", dir)
+			t.Errorf("the check created %s", dir)
 		}
 	}
 
+	// Wrong modes are reported, and so is a file in the place of a folder.
 	open := subject(t, "")
 	for path, mode := range map[string]fs.FileMode{open.Config.StateDir: 0o755, open.Config.RuntimeDir: 0o700, open.Config.RuntimeDir + "/proxy": 0o750} {
 		if err := errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, mode)); err != nil {
@@ -349,12 +371,15 @@ func TestFolders(t *testing.T) {
 		"fail "+open.Config.RuntimeDir+"/admin is not a folder -> mv ",
 		"MiB are left for ")
 
+	// A folder cannot be created below a regular file.
 	below := subject(t, "")
 	file := filepath.Join(host(t, map[string]string{"file": ""}), "file")
 	below.folder(file+"/state", private)
 	says(t, below, "fail "+file+"/state cannot be made: "+file+" is not a folder -> mv "+file)
 }
 
+// In managed mode, the hard limit of the current process counts. In external mode, the soft limit of the running nginx (PID 77)
+// counts. The default of 16384 connections needs 33792 files: two per connection, and 1024 spare.
 func TestLimits(t *testing.T) {
 	limits := func(soft, hard string) string {
 		return "Limit                     Soft Limit           Hard Limit           Units     \n" +
@@ -386,7 +411,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// token makes a JWT whose signature nobody looks at.
+// fakeJWT returns a JWT with the given claims and a dummy signature. The checks do not verify signatures.
 func token(claims string) string {
 	encode := base64.RawURLEncoding.EncodeToString
 	return encode([]byte(`{"alg":"RS256"}`)) + "." + encode([]byte(claims)) + "." + encode([]byte("signature"))
@@ -438,9 +463,11 @@ func TestClock(t *testing.T) {
 		5 * time.Minute:   "fail the clocks differ: this host is 5m0s ahead",
 	} {
 		r := subject(t, "")
+		// The arguments are the API server's Date header, and the local times of the request and of the response.
 		r.clock(morning.Add(-skew).Format(http.TimeFormat), morning, morning.Add(time.Second))
 		says(t, r, want)
 	}
+	// An invalid Date header produces no finding.
 	r := subject(t, "")
 	r.clock("yesterday", morning, morning)
 	says(t, r)
@@ -488,7 +515,8 @@ func TestManifests(t *testing.T) {
 	}
 }
 
-// nameServer answers on loopback until the test ends.
+// startNameServer runs a DNS server on loopback until the test ends. It responds to every query with REFUSED, which is enough to count
+// as reachable.
 func nameServer(t *testing.T) netip.AddrPort {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -530,6 +558,7 @@ func TestNameServers(t *testing.T) {
 	says(t, r, "warn …/etc/resolv.conf names no server")
 }
 
+// Each error in the configuration file becomes a failure whose fix names the line.
 func TestRefused(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte("typo: 1\nlog: {level: loud}\n"), 0o600); err != nil {
@@ -562,7 +591,7 @@ func TestEachFindingIsOneLine(t *testing.T) {
 	}
 }
 
-// TestEveryAreaIsLookedAt runs the whole on a host that has nothing.
+// Run must report on every area, even on a host that has neither nginx nor a kubeconfig.
 func TestEveryAreaIsLookedAt(t *testing.T) {
 	r := subject(t, host(t, map[string]string{"proc/net/tcp": tcp}))
 	r.Config.Kubeconfig = filepath.Join(t.TempDir(), "kubeconfig")
@@ -592,6 +621,8 @@ func TestSubnet(t *testing.T) {
 	}
 }
 
+// The process that manages the virtual IPs needs three Linux capabilities. In the hexadecimal mask CapEff, 0x1000 is CAP_NET_ADMIN,
+// 0x2000 is CAP_NET_RAW and 0x800000 is CAP_SYS_NICE. The process is called "x" here.
 func TestCapabilities(t *testing.T) {
 	effective := func(set string) (uint64, bool) {
 		status, err := subject(t, host(t, ownStatus("Name:\tx\nCapEff:\t"+set+"\n"))).procFS().Self().Status()
@@ -624,6 +655,8 @@ func TestCapabilities(t *testing.T) {
 	says(t, r, "warn no VIP process answers… -> run headgate doctor as root")
 }
 
+// keepalived and haproxy compete with headgate for addresses or ports. systemd-networkd removes headgate's routes and rules from an
+// interface that it manages, unless it is configured not to. The file netif/links/1 is networkd's state of the interface lo.
 func TestServices(t *testing.T) {
 	const wants = "etc/systemd/system/multi-user.target.wants/"
 	for name, c := range map[string]struct {
@@ -666,6 +699,7 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	closed := netip.MustParseAddrPort(gone.Addr().String())
 	_ = gone.Close()
 	defer func() { _ = l.Close() }()
+	// Each pod is given as its address, its node and its Service.
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,
 		"ok all of 2 pods":         {{open, "n1", "a/b"}, {open, "n2", "a/b"}},
@@ -676,6 +710,7 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 		r.tryPods(t.Context(), pods)
 		says(t, r, want)
 	}
+	// The sample is spread over as many nodes as possible. It takes several pods from one node only if there are too few nodes.
 	var many []pod
 	for node := range 12 {
 		for range 3 {

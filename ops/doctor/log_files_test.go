@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// If nginx cannot open a log file, the suggested fix depends on the path. The default log folder is created by systemd-tmpfiles, while
+// a custom path comes from the setting accessLog.path.
 func TestALogThatNginxCannotOpenHasARemedy(t *testing.T) {
 	r := subject(t, host(t, nil))
 	r.Config.AccessLog.Path = "/srv/logs/access.log"

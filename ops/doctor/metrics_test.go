@@ -10,7 +10,10 @@ import (
 	"headgate/config"
 )
 
+// The check of metrics.remote, the endpoint that serves metrics to other machines, reports an unusable address and bad TLS files.
 func TestRemoteMetrics(t *testing.T) {
+	// In this fake /proc, the headgate daemon listens on 0.0.0.0:80 (socket 4001), and python3 on 127.0.0.1:8080 (socket 4002). [::]:443
+	// is in use, but its process is not visible. A path that ends in "@" is a symlink.
 	root := host(t, map[string]string{
 		"proc/net/tcp": tcp, "proc/net/tcp6": tcp6, "empty.crt": "",
 		"proc/700/fd/6@": "socket:[4001]", "proc/700/comm": "headgate\n", "proc/700/cmdline": "/usr/bin/headgate\x00run\x00",
@@ -20,7 +23,7 @@ func TestRemoteMetrics(t *testing.T) {
 	empty, missing := filepath.Join(root, "empty.crt"), filepath.Join(root, "missing.crt")
 	for name, c := range map[string]struct {
 		remote config.RemoteMetrics
-		want   []string
+		want   []string // the findings, as "verdict message -> fix"; "…" stands for omitted text
 	}{
 		"off":                {},
 		"free":               {config.RemoteMetrics{Listen: free}, []string{"ok " + free}},

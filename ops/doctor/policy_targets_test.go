@@ -7,6 +7,8 @@ import (
 	"headgate/config"
 )
 
+// The configuration applies the policy shop/login to two Services, but only shop/admin exists. A typo such as "admins" would leave a
+// Service unprotected, so the check must warn about it.
 func TestAMisspeltTargetOfAPolicyIsReported(t *testing.T) {
 	const service = "---\n{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: admin}, spec: {ports: [{port: 80}]}}\n"
 	r := subject(t, t.TempDir())

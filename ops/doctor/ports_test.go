@@ -8,6 +8,9 @@ import (
 	"headgate/vip/firewall"
 )
 
+// For "headgate doctor", the edge hosts try to connect to each other's ports. Here, host b has tried the admission webhook and the
+// metrics port of host a. 192.0.2.10 is the virtual IP (VIP) on which the webhook listens, and 192.0.2.11 is host a's own address. A
+// timeout on the own address matters only if the VIP was not tested, as on a standby host that does not hold the VIP.
 func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
 	attempt := func(use vipclient.Use, address string, outcome vipclient.Outcome) vipclient.Attempt {
 		target := vipclient.Target{Address: netip.MustParseAddrPort(address), Use: use, Host: "a"}
@@ -16,7 +19,7 @@ func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
 	ownAddress := attempt(vipclient.Webhook, "192.0.2.11:9443", vipclient.Silent)
 	for name, c := range map[string]struct {
 		attempts attempts
-		want     []string
+		want     []string // the findings, as "verdict message -> fix"; "…" stands for omitted text
 	}{
 		"both are closed": {
 			attempts{
@@ -33,7 +36,7 @@ func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := subject(t, t.TempDir())
-			r.chains = new(firewall.Chains)
+			r.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
 			r.Config.Webhook.Listen = "192.0.2.10:9443"
 			r.Config.Metrics.Remote.Listen = "192.0.2.11:9789"
 			r.daemonPorts(t.Context(), c.attempts)

@@ -8,13 +8,15 @@ import (
 	"testing"
 )
 
-// Root can run every program. What counts is whether the daemon's user can.
+// The daemon's user must be able to run the program in acme.dns.hook. The check runs as root, so it must not rely on its own access. A
+// script needs both read and execute permission, while a binary needs only execute permission.
 func TestTheDNSHookIsTriedAsTheDaemon(t *testing.T) {
+	// A finding has the form "verdict message -> fix", and "…" stands for omitted text.
 	const refused = "fail acme.dns.hook: the user headgate cannot run … -> chgrp headgate … && chmod 0750 "
 	for name, c := range map[string]struct {
 		content string
 		mode    fs.FileMode
-		gid     int
+		gid     int // the file's group: 0 is root, and 4712 is the daemon's group; the owner is always root
 		want    []string
 	}{
 		"only root may run it":         {"#!/bin/sh\n", 0o700, 0, []string{refused}},
@@ -31,13 +33,14 @@ func TestTheDNSHookIsTriedAsTheDaemon(t *testing.T) {
 			r.Config.ACME.Email = "ops@example.com"
 			r.Config.ACME.DNS.Hook = hook
 			r.acmeFiles(t.Context())
-			// The test's folder is usually below /tmp.
+			// Ignore the finding that the systemd sandbox hides the hook. It appears because the test's folder is usually below /tmp.
 			r.lines = slices.DeleteFunc(r.lines, func(l Line) bool { return strings.Contains(l.Message, "sandbox") })
 			says(t, r, c.want...)
 		})
 	}
 }
 
+// The systemd sandbox of headgate's services hides some folders. hiddenFromUnits returns the hidden folder that contains a path, or "".
 func TestFoldersThatTheSandboxHides(t *testing.T) {
 	for path, want := range map[string]string{"/run/user/0/hook": "/run/user", "/tmp/no/hook": "/tmp", "/tmpl/hook": ""} {
 		if got := hiddenFromUnits(path); got != want {

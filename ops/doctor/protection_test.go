@@ -6,6 +6,9 @@ import (
 	"testing"
 )
 
+// If headgate cannot apply a security-related annotation of an Ingress, it fails closed: the affected paths respond with 503. The
+// check must report each such Ingress. In the cases below, "absent" names a missing object, and "garbled" a Secret with invalid
+// content.
 func TestProtectionListsEveryClosedPath(t *testing.T) {
 	const site = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
 ---
@@ -20,7 +23,9 @@ spec:
   ingressClassName: headgate
   rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
 `
+	// These are the two possible findings. "…" stands for omitted text.
 	const closed, open = "Ingress default/shop…503", "ok no path is closed"
+	// "@" abbreviates the annotation prefix of ingress-nginx.
 	for written, want := range map[string]string{
 		"@auth-type: basic, @auth-secret: garbled":            closed,
 		"@auth-type: basic, @auth-secret: absent":             closed,

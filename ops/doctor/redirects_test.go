@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// The doctor warns if an interface accepts ICMP redirects, with which a neighbour could divert this host's traffic. Each case lists
+// the sysctls that are set to 1 in a fake /proc, and the start of the expected finding. Loopback does not count, and enabling
+// forwarding on eth0 makes the kernel ignore redirects in these cases.
 func TestRedirects(t *testing.T) {
 	for settingsThatAreOn, want := range map[string]string{
 		"ipv4/conf/lo/accept_redirects":                             "ok ICMP redirects cannot",

@@ -24,7 +24,10 @@ import (
 	"headgate/vip/ndp"
 )
 
-// vips looks at each VIP: is its interface there, is it in the interface's network, and who has it.
+// checkVIPs is the part of "headgate doctor" that checks each configured virtual IP (VIP). The checks depend on how traffic finds the VIP:
+//   - By ARP or NDP: the interface must be up, the VIP must be in one of its subnets, and only an edge host may answer for the VIP.
+//   - By BGP: see checkBGPGroup.
+//   - By a hosting provider's routing: see checkFloatingIP.
 func (r *run) vips(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured")
@@ -32,6 +35,7 @@ func (r *run) vips(ctx context.Context) {
 	}
 	here, err := own()
 	if err != nil {
+		// The first argument of warn and fail is the suggested fix. The finding follows it.
 		r.warn("ip address", "the addresses of this host are not known: %v", err)
 	}
 	look := vipLook{run: r, here: here}
@@ -58,7 +62,7 @@ func (r *run) vips(ctx context.Context) {
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
 			if err != nil {
-				continue // config has checked it
+				continue // cannot happen: the configuration was validated when it was loaded
 			}
 			if len(r.Config.VIP.Hook) > 0 {
 				look.floating(g, p.Addr())
@@ -70,6 +74,7 @@ func (r *run) vips(ctx context.Context) {
 	}
 }
 
+// checkVIPInterface looks up an interface and reports its problems. It returns false if the interface is missing or down.
 func (r *run) vipInterface(name string) (*net.Interface, bool) {
 	link, err := net.InterfaceByName(name)
 	switch {
@@ -85,7 +90,8 @@ func (r *run) vipInterface(name string) (*net.Interface, bool) {
 	return link, true
 }
 
-// subnet checks that the VIP is in a network of the link, so that neighbours ask for it. A VIP with a prefix brings its own network.
+// checkVIPSubnet checks that the VIP is in a subnet of the interface, because neighbours only send ARP or NDP requests for such
+// addresses. A VIP that is configured with a prefix length, such as 192.0.2.10/24, adds its own subnet and always passes.
 func (r *run) subnet(vip netip.Prefix, link *net.Interface) {
 	if vip.Bits() < vip.Addr().BitLen() {
 		r.ok("%s brings its network to %s", vip, link.Name)
@@ -96,7 +102,7 @@ func (r *run) subnet(vip netip.Prefix, link *net.Interface) {
 		r.warn("ip address show "+link.Name, "the addresses of %s are not known: %v", link.Name, err)
 		return
 	}
-	// What another VIP brings goes with it.
+	// Ignore subnets that come from another VIP, because they disappear when that VIP moves.
 	vips := map[netip.Addr]bool{}
 	for _, g := range r.Config.VIP.All() {
 		for _, text := range g.Addresses {
@@ -119,6 +125,7 @@ func prefixes(addresses []net.Addr) []netip.Prefix {
 	return list
 }
 
+// reportVIPSubnet reports whether one of the interface's subnets contains the VIP.
 func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
 	var networks []string
 	for _, p := range have {
@@ -143,14 +150,14 @@ func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
 		"%s is in no network of %s (%s: %s): neighbours do not look for it there", vip, iface, family, of)
 }
 
-// vipLook is what is known while VIPs are looked at.
+// vipCheck holds the state that the checks of all VIPs share.
 type vipLook struct {
 	*run
-	here   map[netip.Addr]string
-	status *vipclient.Status // nil: no VIP process runs here
+	here   map[netip.Addr]string // the addresses of this host, each with the name of its interface
+	status *vipclient.Status     // from the local VIP process (headgate-vip); nil if that process does not respond
 }
 
-// owner is who has the VIP as far as the VIP process knows: "" for nobody.
+// owner returns the host that owns the named VIP group according to the VIP process, or "" if the group has no owner.
 func (l vipLook) owner(name string) string {
 	for _, v := range l.status.VIPs {
 		if v.Name == name {
@@ -160,7 +167,8 @@ func (l vipLook) owner(name string) string {
 	return ""
 }
 
-// floating looks at an address that a provider routes. It need not be in a network of the host, and ARP says nothing about its owner.
+// checkFloatingIP checks a VIP that a hosting provider routes to one host, at the request of the program in vip.hook. Such an address
+// need not be in a local subnet, and ARP does not reveal its owner, so the check relies on the status of the VIP process.
 func (l vipLook) floating(g config.VIPGroup, ip netip.Addr) {
 	if l.status == nil {
 		l.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
@@ -168,21 +176,22 @@ func (l vipLook) floating(g config.VIPGroup, ip netip.Addr) {
 		l.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
 	} else if a, _ := l.status.Assignment(g.Name); a.State == floating.Assigned {
 		l.ok("%s is a floating IP: %s", ip, a)
-	} else if a.State != "" && a.State != floating.Failing { // the status of the VIP process has reported the other cases
+	} else if a.State != "" && a.State != floating.Failing { // reportVIPConditions covers the other states
 		l.warn("headgate vip status on "+a.Owner, "%s", a)
 	}
 }
 
 const loopback = "lo"
 
-// routed looks at a VIP of BGP. The status of the VIP process has reported what keeps this host from announcing it.
+// checkBGPGroup checks a group of VIPs that are announced by BGP. They belong on the loopback interface, outside the host's subnets.
+// If something prevents this host from announcing them, reportVIPConditions has already said so.
 func (l vipLook) routed(g config.VIPGroup) {
-	addresses, _ := net.InterfaceAddrs() // reported before
+	addresses, _ := net.InterfaceAddrs() // checkVIPs has already reported this error
 	networks := slices.DeleteFunc(prefixes(addresses), netip.Prefix.IsSingleIP)
 	for _, text := range g.Addresses {
 		p, err := config.ParseVIP(text)
 		if err != nil {
-			continue // config has checked it
+			continue // cannot happen: the configuration was validated when it was loaded
 		}
 		if iface, is := l.here[p.Addr()]; is && iface != loopback {
 			l.fail(fmt.Sprintf("ip address del %s dev %s", p, iface), "%s is announced by BGP, but is also on %s, where this host answers for it", p.Addr(), iface)
@@ -206,7 +215,8 @@ func (l vipLook) routed(g config.VIPGroup) {
 	}
 }
 
-// kept reports whether the address is only on loopback, because of vip.keepFlows.
+// keptForOpenConnections reports whether the VIP has moved to another host, but stays on the local loopback interface so that existing
+// connections can finish (the setting vip.keepFlows). It also returns the time at which that ends.
 func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {
 	if l.status == nil || l.here[ip] != loopback {
 		return until, false
@@ -219,7 +229,8 @@ func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {
 	return until, false
 }
 
-// at finds out who has the address.
+// checkHolder finds out which machine holds the VIP, and reports whether it should. Unless the VIP is active on this host, the check
+// sends an ARP or NDP probe.
 func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link *net.Interface) {
 	ip := p.Addr()
 	if until, kept := l.kept(ip); kept {
@@ -251,7 +262,8 @@ func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link
 	}
 }
 
-// answered judges who claimed the address.
+// identifyResponder reports on the machine that responded to the probe for a VIP. An edge host is fine. Any other machine is an
+// address conflict.
 func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
 	if l.status != nil {
 		if owner := l.owner(g.Name); owner != "" {
@@ -268,8 +280,10 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 		return
 	}
 	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)
-	addresses, _ := link.Addrs() // without them, all hosts are elsewhere
-	peers, _ := l.peers(ctx)     // reported before
+	// A peer whose configured address is on another network cannot be recognized by its MAC address on this link. If such a peer exists,
+	// it may be the responder, so the finding is only a warning.
+	addresses, _ := link.Addrs() // after an error, every peer counts as being on another network
+	peers, _ := l.peers(ctx)     // checkGossip has already reported this error
 	for _, p := range peers {
 		if !slices.ContainsFunc(prefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.at.Addr()) }) {
 			l.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
@@ -280,13 +294,13 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members", ip, mac, link.Name)
 }
 
-// peerWith finds the other host with the hardware address in the kernel's table of neighbours.
+// findPeerByMAC returns the name of the other edge host that has the MAC address in the kernel's neighbour table, or "" if none has.
 func (l vipLook) peerWith(ctx context.Context, link *net.Interface, mac net.HardwareAddr) string {
 	neighbours, err := netlink.NeighList(link.Index, netlink.FAMILY_ALL)
 	if err != nil {
 		return ""
 	}
-	peers, _ := l.peers(ctx) // reported before
+	peers, _ := l.peers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
 		if slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
 			ip, ok := netip.AddrFromSlice(n.IP)
@@ -298,7 +312,8 @@ func (l vipLook) peerWith(ctx context.Context, link *net.Interface, mac net.Hard
 	return ""
 }
 
-// probe asks the link who has the address (RFC 5227 section 2.1.1, RFC 4861 section 7.2.2).
+// probeAddress sends an ARP probe (RFC 5227 section 2.1.1) or a neighbour solicitation (RFC 4861 section 7.2.2) for ip. It returns the
+// responder's MAC address, and whether any machine responded.
 func probe(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error) {
 	log := slog.New(slog.DiscardHandler)
 	if ip.Is6() {
@@ -306,13 +321,13 @@ func probe(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, 
 		if err != nil {
 			return nil, false, err
 		}
-		defer func() { _ = l.Close() }() // it only asked
+		defer func() { _ = l.Close() }()
 		return l.Probe(ctx, ip)
 	}
 	l, err := arp.Open(iface, log)
 	if err != nil {
 		return nil, false, err
 	}
-	defer func() { _ = l.Close() }() // it only asked
+	defer func() { _ = l.Close() }()
 	return l.Probe(ctx, ip)
 }

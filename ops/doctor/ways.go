@@ -18,10 +18,13 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// ways reports what the running daemon has found out about the nodes. It returns false if there is no such answer.
+// checkDaemonReachability asks the running daemon whether it can reach the pods on each Kubernetes node, and adds the results to the
+// findings of "headgate doctor". It returns false if the daemon does not respond or probes no node. The caller then tests the pods
+// itself.
 func (r *run) ways(ctx context.Context) bool {
 	var report reach.Report
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
+	// A node's Way is the method by which its pods are reached, such as a route or a NodePort. The method "direct" is never probed.
 	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
 		return false
 	}
@@ -29,8 +32,10 @@ func (r *run) ways(ctx context.Context) bool {
 	return true
 }
 
+// reportReachability turns the daemon's report into findings. The first argument of r.warn and r.fail is the suggested fix.
 func (r *run) judgeWays(report reach.Report) {
 	const look = "headgate reach"
+	// Frozen is set if most nodes became unreachable at once, which points to a fault of this host.
 	if report.Frozen != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.Frozen)
 	}
@@ -55,7 +60,7 @@ func (r *run) judgeWays(report reach.Report) {
 		r.warn(look, "pods are not reached on %s", firstFew(down))
 	}
 	for _, s := range report.Services {
-		if s.Unreachable && s.Cluster == "" { // other clusters have a check of their own
+		if s.Unreachable && s.Cluster == "" { // checkOtherClusters covers the Services of other clusters
 			lost = append(lost, string(s.Upstream))
 		}
 	}
@@ -69,7 +74,8 @@ func (r *run) judgeWays(report reach.Report) {
 	}
 }
 
-// judgeServices names the Services that a NetworkPolicy blocks, or may block. A policy can cover many, so only the first few get a line.
+// reportBlockedServices reports the Services that a NetworkPolicy blocks or may block. One policy can affect many Services, so only
+// the first few are listed, and the rest are counted.
 func (r *run) judgeServices(services []reach.ServiceReport) {
 	const most = 5
 	found := 0
@@ -80,7 +86,7 @@ func (r *run) judgeServices(services []reach.ServiceReport) {
 			}
 			found++
 			switch {
-			case found > most:
+			case found > most: // only counted, for the summary below
 			case v.State == reach.ServiceBlocked:
 				r.fail(v.Advice, "Service %s is blocked for connections from %s", s.Upstream, v.Source)
 			default:
@@ -93,6 +99,7 @@ func (r *run) judgeServices(services []reach.ServiceReport) {
 	}
 }
 
+// joinFirstFew abbreviates a list, for example to "a, b, c and 2 more".
 func firstFew(list []string) string {
 	const most = 3
 	if len(list) <= most {
@@ -101,18 +108,20 @@ func firstFew(list []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(list[:most], ", "), len(list)-most)
 }
 
-// foreseeWays removes the pods that need not answer yet, because the daemon will add routes to them or use NodePorts.
+// podsToTestDirectly returns the pods that should be reachable even before the daemon runs. It leaves out the pods for which the
+// daemon will add a route or use a NodePort, because a failed connection to them would be a false alarm.
 func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods []pod) (rest []pod) {
 	asking, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	list, err := client.CoreV1().Nodes().List(asking, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
-		return pods // the check of the roles reports it
+		return pods // checkPermissions reports a missing permission to list nodes
 	}
 	if r.Config.Reach.Mode == model.ReachNodePort {
 		r.ok("reach.mode is nodeport: once the daemon runs, headgate reach shows whether the NodePorts answer")
 		return nil
 	}
+	// Run the daemon's route planner to learn which routes it would add. This does not change the host's routes.
 	o := assemble.Build(r.Config)
 	host, err := hostnet.Read(assemble.Reach(r.Config).VIPs)
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"headgate/gateway/reach"
 )
 
+// The daemon reports whether it reaches the pods on each node, and by which method (Way). The doctor turns a reachable node into "ok",
+// an unreachable node into a warning, and a Service without a reachable endpoint into a failure. It omits n3, whose probe is pending.
 func TestTheWaysOfTheDaemonAreJudged(t *testing.T) {
 	r := &run{}
 	r.judgeWays(reach.Report{
