@@ -86,7 +86,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 func (i *keepalivedFlags) options() (keepalived.Options, error) {
 	o := keepalived.Options{ID: i.id}
 	if o.ID == "" {
-		// keepalived also uses no id if the host has no name.
+		// If the host name is unknown, the ID stays empty, as it does in keepalived.
 		name, _ := os.Hostname()
 		o.ID, _, _ = strings.Cut(name, ".")
 	}
@@ -103,7 +103,7 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 	return o, nil
 }
 
-// writeNew creates a file, and removes it again if writing fails. It fails if the file exists.
+// writeNewFile creates a file, and fails if it already exists. If writing fails, it removes the file again.
 func writeNew(name string, text []byte) error {
 	const mode = 0o644                                                   // it holds no secret
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the administrator's file

@@ -24,7 +24,8 @@ Exit codes:
   0  everything is translated
   1  something would not be served, such as a pool without an advertisement, or there is no pool
   3  invalid usage, or the file cannot be read`,
-		Example: `  kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services -A -o yaml | headgate migrate metallb -
+		Example: `  kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services ` +
+			`-A -o yaml | headgate migrate metallb -
   headgate migrate metallb pools.yaml >> /etc/headgate/headgate.yaml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// output is the value of -o.
+// outputFormat is the format in which a command prints its result, as chosen with -o.
 type output string
 
 const (
@@ -19,7 +19,7 @@ const (
 	jsonLine output = "json, a line each"
 )
 
-// formatFlag is -o, which takes the command's default format or json.
+// formatFlag implements the flag -o. It accepts only json and the command's default format.
 type formatFlag struct {
 	value *output
 	usual output
@@ -36,12 +36,13 @@ func (f formatFlag) Set(text string) error {
 	return nil
 }
 
-// outputFlag adds -o. o must hold the default format.
+// addOutputFlag adds -o to a command. format must hold the command's default format, and receives the user's choice.
 func outputFlag(cmd *cobra.Command, o *output) {
 	cmd.Flags().VarP(formatFlag{o, *o}, "output", "o", "`format` of the output: "+string(*o)+" or json")
 }
 
-// printAs prints an answer as text or as JSON. Its error has an exit code.
+// printAs prints a command's result. It calls writeText for the text format, and otherwise encodes result as JSON. A returned error
+// carries an exit code.
 func printAs(w io.Writer, as output, what any, text func(io.Writer) error) error {
 	var err error
 	if as == textOutput {
@@ -60,12 +61,12 @@ func printAs(w io.Writer, as output, what any, text func(io.Writer) error) error
 	return nil
 }
 
-// printAnswer is printAs with a function of cmd/headgate/text.
+// printResult is like printAs, but passes the result to writeText. The functions in cmd/headgate/text have that signature.
 func printAnswer[T any](w io.Writer, as output, answer T, text func(io.Writer, T) error) error {
 	return printAs(w, as, answer, func(w io.Writer) error { return text(w, answer) })
 }
 
-// printWithFaults is printAnswer for a command that exits with 1 if its answer lists any faults.
+// printWithFaults prints a result, and then makes the command exit with 1 if faultCount is above zero.
 func printWithFaults[T any](cmd *cobra.Command, as output, answer T, text func(io.Writer, T) error, faults int) error {
 	err := printAnswer(cmd.OutOrStdout(), as, answer, text)
 	if err == nil && faults > 0 {
@@ -74,7 +75,7 @@ func printWithFaults[T any](cmd *cobra.Command, as output, answer T, text func(i
 	return err
 }
 
-// sentence returns a one-line printer for printAs.
+// linePrinter returns a function for printAs that writes one formatted line.
 func sentence(format string, args ...any) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, format+"\n", args...)

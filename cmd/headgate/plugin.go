@@ -36,7 +36,8 @@ func newPluginNew() *cobra.Command {
 	return &cobra.Command{
 		Use:   "new NAME",
 		Short: "Write a plugin and its tests to start from",
-		Long: `new writes NAME.lua, a small plugin that works, and its tests, NAME.test.yaml. NAME may begin with a folder. No file is overwritten.
+		Long: `new writes NAME.lua, a small plugin that works, and its tests, NAME.test.yaml. NAME may begin with a folder. ` +
+			`No file is overwritten.
 
 Exit codes:
   0  the files are written

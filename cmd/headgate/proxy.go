@@ -28,11 +28,12 @@ Except for upgrade, the commands are for proxy.mode external. The daemon runs a 
 	return cmd
 }
 
-// proxyCommand completes a command of headgate-proxy.service, which runs as nginx's user.
+// proxyCommand adds the flags and the run function of a `headgate proxy` subcommand that runs as nginx's user.
 func proxyCommand(cmd *cobra.Command, run func(*cobra.Command, *proxyunit.Proxy) error) *cobra.Command {
 	return commandOf(proxyUnit(), cmd, run)
 }
 
+// proxyCommandAs is like proxyCommand, but runs with the user and capabilities of the given systemd unit.
 func commandOf(as unit, cmd *cobra.Command, run func(*cobra.Command, *proxyunit.Proxy) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = runAs(as, func(cmd *cobra.Command, _ []string) error {
@@ -47,6 +48,8 @@ func commandOf(as unit, cmd *cobra.Command, run func(*cobra.Command, *proxyunit.
 	return cmd
 }
 
+// openProxy loads the configuration, and returns the object that controls nginx. An invalid configuration file does not keep nginx
+// from starting: the last accepted configuration or the defaults are used instead.
 func newUnitProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 	c, refused, err := configLoader(cmd).ForStartOrDefaults()
 	if err != nil {

@@ -38,6 +38,7 @@ Exit codes:
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
 	upgradeUnit := updatingMainPID(cmd.RunE)
+	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if c, err := loadConfig(cmd, config.NoSource); err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
@@ -48,12 +49,13 @@ Exit codes:
 	return cmd
 }
 
-// updatingMainPID makes systemd follow the new master after an upgrade. While the old master still has connections, systemd learns the
-// new PID only from a reload of the unit.
+// withMainPIDUpdate wraps the upgrade, so that systemd tracks the new nginx master afterwards. While the old master is still running
+// to finish its connections, systemd learns the new PID only through a reload of the unit.
 func updatingMainPID(upgrade runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		if os.Geteuid() != 0 {
-			return upgrade(cmd, args) // nginx's user may not reload the unit; root's parent process does that
+			// Only root may reload the unit. If root started this command, the parent process does that when this child has finished.
+			return upgrade(cmd, args)
 		}
 		before, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		if err := upgrade(cmd, args); err != nil {

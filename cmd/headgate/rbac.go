@@ -13,7 +13,7 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// roleFlags are the flags that rbac and bootstrap share.
+// roleFlags holds the flags that `headgate rbac` and `headgate bootstrap` share. They select headgate's permissions in the cluster.
 type roleFlags struct {
 	account string
 	secrets string // allSecrets, grantedSecrets, or "" without the flag
@@ -44,6 +44,7 @@ func (f *roleFlags) add(cmd *cobra.Command) {
 		"allow reading only Services, EndpointSlices, Nodes and pod blocks, for a cluster that will never be the home")
 }
 
+// options validates the flags, and combines them with the permissions that the configuration needs.
 func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, error) {
 	options := rbac.From(c)
 	if cmd.Flags().Changed("namespaces") && len(c.Namespaces) == 0 {
@@ -161,7 +162,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// command returns the command line that prints the same roles.
+// commandLine returns a command that prints the same roles again, for the header of the output.
 func (f *rbacFlags) command(c config.Config) string {
 	text := "headgate rbac"
 	if len(c.Namespaces) > 0 {

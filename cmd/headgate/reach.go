@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/reach"
 )
 
+// newReach builds `headgate reach`. The gateway host is outside the cluster, and this command shows by which route it reaches each pod.
 func newReach() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{

@@ -12,8 +12,8 @@ import (
 	"headgate/ops/manifestfiles"
 )
 
-// readManifests passes each named file to add, and the manifests in each named folder and below it. It returns the folders that the
-// search has skipped.
+// readManifests calls add for each file in paths. For a folder, it calls add for the manifests in it and in its subfolders. It returns
+// the subfolders that it has skipped.
 func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) ([]manifestfiles.SkippedFolder, error) {
 	var allSkipped []manifestfiles.SkippedFolder
 	for _, path := range paths {
@@ -38,7 +38,8 @@ func variablesFlag(cmd *cobra.Command, variables *[]string) {
 	cmd.Flags().StringArrayVar(variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
 }
 
-// readGitOps reads the files and folders that the user has named. variables has the values of --var.
+// readGitOps reads files and folders as input for a migration, which then follows their Kustomize, Flux and Argo CD definitions.
+// namespace is the default for objects without one, and variables holds the NAME=VALUE pairs of --var.
 func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables []string) (*gitops.Files, error) {
 	workDir, err := os.Getwd()
 	if err != nil {

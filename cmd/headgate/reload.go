@@ -41,7 +41,7 @@ Exit codes:
   headgate reload -o json | jq -r '.restart[]'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			// nginx has half a minute to test a configuration and as long to start with it, and may have to go back.
+			// The timeout is long because nginx may take 30 s to test the configuration and 30 s to load it, and may then have to roll back.
 			request := admin.Request{Method: http.MethodPost, Path: "/reload", Timeout: 5 * time.Minute}
 			if dry {
 				request.Method = http.MethodGet
@@ -64,8 +64,8 @@ Exit codes:
 	return cmd
 }
 
-// runtimeDir returns the folder of the daemon's socket. It also works with an invalid configuration, which the daemon may be about
-// to refuse.
+// runtimeDir returns the directory that holds the daemon's socket. It also works with an invalid configuration file, so that the
+// command can still reach the daemon and report the daemon's error.
 func runtimeDir(cmd *cobra.Command) (string, error) {
 	c, err := loadConfig(cmd, config.NoSource)
 	if err == nil {
@@ -77,6 +77,7 @@ func runtimeDir(cmd *cobra.Command) (string, error) {
 	return "", err
 }
 
+// writeReload prints which keys were applied, what was refused, and which keys need a restart.
 func writeReload(w io.Writer, r admin.Reconfiguration) error {
 	var b strings.Builder
 	verb := "would be in force"

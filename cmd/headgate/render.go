@@ -72,7 +72,7 @@ func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	return nil
 }
 
-// writePage puts the files on disk or on standard output, and the problems on standard error.
+// writeRendered writes nginx.conf and state.json into outDir, or to standard output if outDir is empty. Problems go to standard error.
 func writePage(cmd *cobra.Command, page render.Page, out string, as output) error {
 	if out != "" {
 		if err := writeFiles(page, out); err != nil {
@@ -90,11 +90,11 @@ func writePage(cmd *cobra.Command, page render.Page, out string, as output) erro
 }
 
 func writeFiles(page render.Page, out string) error {
-	if err := os.MkdirAll(out, 0o755); err != nil { //nolint:gosec // secrets are hidden in it
+	if err := os.MkdirAll(out, 0o755); err != nil { //nolint:gosec // secrets are redacted
 		return fmt.Errorf("make the folder: %w", err)
 	}
 	for name, text := range map[string][]byte{"nginx.conf": []byte(page.NginxConf), "state.json": page.State} {
-		if err := os.WriteFile(filepath.Join(out, name), text, 0o644); err != nil { //nolint:gosec // likewise
+		if err := os.WriteFile(filepath.Join(out, name), text, 0o644); err != nil { //nolint:gosec // secrets are redacted
 			return fmt.Errorf("write: %w", err)
 		}
 	}

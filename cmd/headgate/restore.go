@@ -110,7 +110,8 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 	return failed(err)
 }
 
-// readBackup applies the rule for plugins and directives to the archive that holds them: only root may be able to change it.
+// readBackup reads an archive from a file, or from standard input for "-". It refuses a file that anyone but root could have changed,
+// because the archive contains plugins and nginx directives that this host will execute.
 func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 	in := cmd.InOrStdin()
 	if source == "-" {
@@ -129,7 +130,7 @@ func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 	return archive, nil
 }
 
-// requireStopped returns an error if a process runs that would overwrite the restored state.
+// requireStopped returns an error if the daemon or the VIP process is running, because it would overwrite the restored state.
 func requireStopped(c config.Config) error {
 	for _, lock := range []string{admin.LockPath(c.RuntimeDir), vipclient.PathsOf(c).Lock} {
 		if socket.Holder(lock) != "" {
@@ -139,6 +140,7 @@ func requireStopped(c config.Config) error {
 	return nil
 }
 
+// requireConsent returns an error if the restore would replace changed files and --force is not set.
 func (f *restoreFlags) requireConsent(plan *backup.Plan) error {
 	if f.force || len(plan.Conflicts) == 0 {
 		return nil

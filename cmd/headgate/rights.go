@@ -10,10 +10,11 @@ import (
 	"headgate/internal/account"
 )
 
-// unit is a packaged systemd unit, whose user and capabilities a command needs.
+// unit describes the user and the capabilities of one of headgate's systemd units. If root starts a unit's command by hand, the
+// command first switches to that user, and keeps only these capabilities.
 type unit struct {
-	user         string // "" is the owner of the folders
-	capabilities []int  // those of the unit
+	user         string // "" stands for the owner of stateDir and runtimeDir
+	capabilities []int
 }
 
 func daemonUnit() unit { return unit{capabilities: []int{unix.CAP_NET_BIND_SERVICE}} }
@@ -24,8 +25,8 @@ func vipUnit() unit {
 	return unit{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
 }
 
-// account returns the user that root must switch to. If stateDir and runtimeDir belong to another user, that user controls the
-// programs and modules in them, so root must not run those. ok is false if no switch is needed.
+// targetAccount returns the user to which root must switch, or false if no switch is needed. A switch is needed if stateDir and
+// runtimeDir belong to another user. That user controls the programs and modules in them, so root must not execute those.
 func (u unit) account(cmd *cobra.Command) (a account.Account, ok bool, err error) {
 	if os.Geteuid() != 0 {
 		return a, false, nil
@@ -37,11 +38,12 @@ func (u unit) account(cmd *cobra.Command) (a account.Account, ok bool, err error
 	a, ok = account.Owner(folders...)
 	switch a.Name {
 	case account.Daemon, account.Proxy:
+		// In a packaged installation, use the unit's own user if it has one.
 		if own, found := account.Find("", u.user); found {
 			a = own
 		}
 	default:
-		// If the folders have different owners, only root can use both.
+		// Switch only if the same user owns both folders. Otherwise only root can use both.
 		for _, folder := range folders {
 			owner, other := account.Owner(folder)
 			ok = ok && other && owner.UID == a.UID
@@ -50,7 +52,7 @@ func (u unit) account(cmd *cobra.Command) (a account.Account, ok bool, err error
 	return a, ok, nil
 }
 
-// ownFolders returns runtimeDir and stateDir, even if the configuration is invalid.
+// dataDirs returns runtimeDir and stateDir. If the configuration is invalid, it still tries to read these two keys from it.
 func ownFolders(cmd *cobra.Command) ([]string, error) {
 	c, refused := loadConfig(cmd, config.NoSource)
 	if refused == nil {
@@ -65,10 +67,11 @@ func ownFolders(cmd *cobra.Command) ([]string, error) {
 
 type runFunc = func(*cobra.Command, []string) error
 
-// runAs runs a command as the user of a unit. If root started it, a child process does the work.
+// runAs wraps a command so that it runs as the user of a unit. If a switch from root is needed, a child process does the work.
 func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) }
 
-// serveAs is runAs for a daemon. Without a terminal the process is replaced, so that systemd keeps watching the same PID.
+// serveAs is like runAs, but for a long-running process. Without a terminal, it replaces the current process instead of starting a
+// child, so that systemd keeps watching the same PID.
 func serveAs(u unit, run runFunc) runFunc {
 	return switchUser(u, run, func(cmd *cobra.Command, a account.Account, u unit) error {
 		if account.HasTerminal() {
@@ -91,7 +94,7 @@ func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Acc
 	}
 }
 
-// runInChild runs the same command line as a.
+// runInChild runs the current command line again in a child process, as the target user.
 func runInChild(cmd *cobra.Command, a account.Account, u unit) error {
 	code, err := a.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	if err == nil && code != 0 {

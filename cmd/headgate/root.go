@@ -11,14 +11,14 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The exit codes that all commands share; `headgate status` adds its own meaning to 1 and 2.
+// These exit codes are shared by all commands. Each command's help text says what exactly they mean for it.
 const (
 	exitFailed      = 1
 	exitUnreachable = 2
 	exitUsage       = 3
 )
 
-// exitError carries the exit code of a command; a nil err says that everything was printed already.
+// exitError is an error with the exit code of the command. If err is nil, the command has already printed everything.
 type exitError struct {
 	code int
 	err  error
@@ -32,7 +32,7 @@ func (e *exitError) Error() string {
 	return e.err.Error()
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *exitError) Unwrap() error { return e.err }
 
 func usageError(err error) error { return &exitError{exitUsage, err} }
@@ -45,12 +45,12 @@ func failed(err error) error {
 	return &exitError{exitFailed, err}
 }
 
-// needSubcommand is the RunE of a command that only holds others.
+// needSubcommand is the RunE of a command that does nothing without a subcommand.
 func needSubcommand(cmd *cobra.Command, _ []string) error {
 	return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
 }
 
-// execute runs the command line and gives the exit code.
+// execute runs the command line and returns the exit code.
 func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root := newRoot() //nolint:contextcheck // commands get the context from cobra: cmd.Context()
 	root.SetArgs(args)
@@ -60,7 +60,7 @@ func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return 0
 	}
-	code := exitUsage // errors of cobra are usage errors
+	code := exitUsage // errors without a code come from cobra's parsing
 	var coded *exitError
 	if errors.As(err, &coded) {
 		code = coded.code

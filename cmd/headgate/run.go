@@ -36,12 +36,13 @@ Exit codes:
   HEADGATE_LOG_LEVEL=debug headgate run`,
 		Args: cobra.NoArgs,
 		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
+			// If the file is invalid, fileErr says why, and cfg is the configuration that the daemon accepted last.
 			c, refused, err := configLoader(cmd).ForStart(config.Source)
 			if err != nil {
 				return err
 			}
 			if configLoader(cmd).NamedFileIsMissing() {
-				return refused // a misspelt --config must not start the daemon of this host
+				return refused // a misspelt --config must not start the daemon with that earlier configuration
 			}
 			var queue logqueue.Queue
 			defer queue.Flush()
@@ -54,7 +55,7 @@ Exit codes:
 				return err
 			}
 			if file == "" && refused != nil {
-				file = config.DefaultFile // it was deleted, and the daemon notices when it is back
+				file = config.DefaultFile // the file was deleted; let the daemon notice when it is back
 			}
 			ctx, done := handleHangup(cmd.Context(), c.Proxy, log)
 			defer done()

@@ -77,7 +77,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	return failed(err)
 }
 
-// complete checks the names, and reads --ca-file.
+// validateAndReadCA checks the Kubernetes names and labels in the flags, and reads --ca-file.
 func (f *scrapeFlags) complete() (err error) {
 	if len(validation.IsDNS1123Label(f.Namespace)) > 0 {
 		return fmt.Errorf("--namespace %q: write the name of a namespace, such as monitoring", f.Namespace)
@@ -98,7 +98,8 @@ func (f *scrapeFlags) complete() (err error) {
 	return nil
 }
 
-// scrapeTarget asks the daemon, which alone can read its certificate. An error has an exit code.
+// fetchScrapeTarget gets the address and certificate of the metrics endpoint from the daemon, because only the daemon can read that
+// certificate. A returned error carries an exit code.
 func scrapeTarget(cmd *cobra.Command) (target remotemetrics.Target, err error) {
 	dir, err := runtimeDir(cmd)
 	if err != nil {

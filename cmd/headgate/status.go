@@ -71,12 +71,13 @@ Exit codes:
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
-	cmd.Flags().Lookup("wait").NoOptDefVal = "2m"
+	cmd.Flags().Lookup("wait").NoOptDefVal = "2m" // the value of --wait without a time
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)
 	return cmd
 }
 
+// fetchStatus returns the daemon's status. If wait is positive, it first waits up to that long for the host to be current and healthy.
 func askStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admin.Status, error) {
 	if wait > 0 {
 		return admin.Await(ctx, runtimeDir, version, wait)

@@ -57,7 +57,9 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked { // after loading the configuration: a binary that cannot start must not take over
+	// Before an upgrade, the running process calls the new binary with this flag. Respond only after the configuration has been loaded,
+	// so that a binary which could not start does not take over.
+	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
 	}
@@ -78,13 +80,14 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
 		config.TableFile = paths.Streams
 	}
+	// systemd's file descriptor store keeps the connections open across a restart.
 	if fdstore.Available() {
 		config.Keep = fdstore.Put
 		if config.Kept, err = fdstore.Take(); err != nil {
 			return failed(err)
 		}
 	}
-	config.Binary, _ = os.Executable() // without it, there are no upgrades
+	config.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
 	runtime.GOMAXPROCS(config.Loops + 1)
 	return failed(relay.Run(cmd.Context(), config))
 }

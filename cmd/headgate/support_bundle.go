@@ -57,8 +57,8 @@ Exit codes:
 	return cmd
 }
 
-// bundleSubject loads the configuration. If it is invalid, the bundle uses the default paths, and doctor's report names the
-// mistake.
+// bundleSubject returns the description of what the bundle collects. If the configuration is invalid, it falls back to the default
+// paths, and the bundle's doctor report shows the error.
 func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	file, err := configLoader(cmd).Path()
 	if err != nil {

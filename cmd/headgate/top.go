@@ -22,17 +22,18 @@ import (
 	"headgate/ops/services"
 )
 
-// top holds the flags of the command.
+// top holds the flags and the state of `headgate top`, the live overview in a terminal.
 type top struct {
 	runtimeDir string
 	host       string
 	view       text.TopView
 	interval   time.Duration
 	routes     int
-	counted    time.Time // when the connections of services were last counted
+	counted    time.Time
 }
 
-// countInterval is long because counting the connections of services scans the whole conntrack table.
+// servicesInterval is how often the TCP and UDP services are refreshed. It is long, because counting their connections scans the whole
+// conntrack table.
 const countInterval = 10 * time.Second
 
 func newTop() *cobra.Command {
@@ -94,24 +95,27 @@ Exit codes:
 	return cmd
 }
 
+// fetchOverview gets the overview from the daemon, and refreshes the services in t.view if they are due.
 func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
 	path := fmt.Sprint("/overview?routes=", t.routes)
-	if t.host != "" { // an older daemon does not know it
+	if t.host != "" { // send the parameter only if needed, because an older daemon does not know it
 		path += "&host=" + url.QueryEscape(t.host)
 	}
 	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &o)
 	if err == nil && time.Since(t.counted) > countInterval {
 		var list services.List
-		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list) // there are none before the source is read
+		// Ignore errors: the request fails until the daemon has read its objects, and there are no services until then.
+		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list)
 		t.view.Services = list.Services
 		t.counted = time.Now()
 	}
 	return o, err
 }
 
-// live redraws until a key or a signal ends it, and leaves the terminal as it was.
+// runLive redraws the screen until the user quits or a signal arrives, and then restores the terminal.
 func (t *top) live(ctx context.Context, screen *os.File) error {
-	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l" // the alternate screen, without a cursor
+	// switch to the alternate screen and hide the cursor, and back
+	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer quit()
 	toggled := make(chan struct{}, 1)
@@ -157,8 +161,8 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 	}
 }
 
-// draw overwrites the previous page, to avoid flicker. It leaves the last column free, because erasing from there would delete its
-// character.
+// draw overwrites the previous page instead of clearing the screen, to avoid flicker. It leaves the last column empty, because "erase
+// to the end of the line" would delete a character in that column.
 func (t *top) draw(ctx context.Context, screen *os.File) error {
 	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	width, height, err := term.GetSize(int(screen.Fd()))

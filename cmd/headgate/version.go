@@ -9,6 +9,8 @@ import (
 	"headgate/lua"
 )
 
+// versions returns the versions of the binary, of Go, of the embedded Lua code for nginx, and of the format in which the daemon sends
+// its state to that Lua code.
 func versions() map[string]any {
 	return map[string]any{"version": version, "go": runtime.Version(), "luaBuild": lua.Build(), "schema": luastate.Schema}
 }
