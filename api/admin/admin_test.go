@@ -29,10 +29,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// now is when every status of these tests was taken.
+// testTime returns the fixed time at which all statuses in these tests were taken.
 func now() time.Time { return time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC) }
 
-// healthy is a gateway that has nothing to hide.
+// healthyStatus returns the status of a working host. It includes problems of single objects, which do not degrade a host.
 func healthy() Status {
 	return Status{
 		Version: "v1.2.3", PID: 42, Started: now().Add(-26 * time.Hour), Time: now(),
@@ -69,7 +69,7 @@ func healthy() Status {
 	}
 }
 
-// broken has everything that can be wrong at once.
+// brokenStatus returns the status of a host with many faults at once.
 func broken() Status {
 	s := healthy()
 	s.Source.Healthy, s.Source.Error = false, "connection refused"
@@ -117,7 +117,7 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// The tests of cmd/headgate/text print the same files.
+// The tests in cmd/headgate/text use the same golden files as their input.
 func TestJSON(t *testing.T) {
 	for name, s := range cases() {
 		t.Run(name, func(t *testing.T) {
@@ -131,6 +131,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
+// Each case changes a healthy status. want is a part of the only expected message, or empty if the host must not be degraded.
 func TestDegraded(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Status)
@@ -171,6 +172,7 @@ func TestDegraded(t *testing.T) {
 	}
 }
 
+// An error text must not be able to inject an sd_notify variable or a terminal escape sequence.
 func TestWhateverIsSaidStaysOnItsLine(t *testing.T) {
 	s := healthy()
 	s.Error = "first\nMAINPID=1\x1b[31m" + strings.Repeat("é", 1000)
@@ -180,7 +182,7 @@ func TestWhateverIsSaidStaysOnItsLine(t *testing.T) {
 	}
 }
 
-// open claims a runtime directory and serves until the test ends.
+// serveSocket opens the admin socket in a runtime directory, and serves it until the test ends.
 func open(t *testing.T, dir string, status func() Status) *Socket {
 	t.Helper()
 	socket, err := Open(t.Context(), dir)
@@ -273,11 +275,11 @@ func TestSecondDaemon(t *testing.T) {
 		t.Errorf("second daemon: %v", err)
 	}
 	if _, err := Ask(t.Context(), dir); err != nil {
-		t.Errorf("the first one answers no more: %v", err)
+		t.Errorf("the first daemon no longer responds: %v", err)
 	}
 }
 
-// TestDeadSocket: what a killed daemon left does not keep the next one out.
+// The socket and the lock file that a killed daemon has left behind must not keep the next daemon from starting.
 func TestDeadSocket(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "admin"), 0o700); err != nil {
@@ -303,11 +305,11 @@ func TestDeadSocket(t *testing.T) {
 
 func TestUnreachable(t *testing.T) {
 	if _, err := Ask(t.Context(), t.TempDir()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
-		t.Errorf("ask nobody: %v", err)
+		t.Errorf("without a daemon: %v", err)
 	}
 }
 
-// over asks the admin socket for one path.
+// sendRawRequest sends a request to the admin socket, and returns the status code and the body.
 func over(t *testing.T, dir, method, path string) (int, string) {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -350,7 +352,8 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// scrape gives what Prometheus gets, without the metrics of the runtime.
+// scrape serves the metrics of a status over HTTP, and returns the lines of the headgate_* metrics.
+// It omits the version's sample, which depends on the Go toolchain.
 func scrape(t *testing.T, s Status) string {
 	t.Helper()
 	m := NewMetrics(func() Status { return s })
@@ -410,7 +413,7 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	var text bytes.Buffer
-	gathered := map[string]bool{proxyUp: true} // see TestProxyMetrics
+	gathered := map[string]bool{proxyUp: true} // added during a scrape, so it is not in the registry
 	for _, family := range families {
 		if !strings.HasPrefix(family.GetName(), "headgate_") {
 			continue
@@ -448,7 +451,7 @@ func TestCertificateSeriesAreBounded(t *testing.T) {
 		t.Errorf("%d series, want %d", n, maxCertificates)
 	}
 	if !strings.Contains(text, `certificate="shop/tls"`) || strings.Contains(text, `certificate="blog/tls"`) {
-		t.Error("not those that expire first")
+		t.Error("the reported certificates are not the first to expire")
 	}
 }
 
@@ -482,12 +485,12 @@ func TestAskApplied(t *testing.T) {
 		t.Errorf("a refusal: %v", err)
 	}
 	if _, err := AskApplied(t.Context(), t.TempDir(), ""); !errors.Is(err, ErrUnreachable) {
-		t.Errorf("nobody: %v", err)
+		t.Errorf("without a daemon: %v", err)
 	}
 	other := t.TempDir()
 	open(t, other, healthy)
 	if _, err := AskApplied(t.Context(), other, ""); !errors.Is(err, ErrRefused) {
-		t.Errorf("a daemon that compares nothing: %v", err)
+		t.Errorf("a daemon without this endpoint: %v", err)
 	}
 }
 
@@ -502,12 +505,12 @@ func TestRemovedSocketIsTold(t *testing.T) {
 	}
 	want := fmt.Sprintf("PID %d runs, but somebody removed its admin socket", os.Getpid())
 	if _, err := Ask(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), want) {
-		t.Errorf("Ask: %v, want %q", err, want)
+		t.Errorf("FetchStatus: %v, want %q", err, want)
 	}
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Ask(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
-		t.Errorf("Ask after the end: %v", err)
+		t.Errorf("FetchStatus after the daemon has stopped: %v", err)
 	}
 }

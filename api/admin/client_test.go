@@ -12,6 +12,8 @@ import (
 	"testing"
 )
 
+// After an upgrade, the CLI may call an operation that the running daemon does not have yet.
+// The error must point to the daemon's version, instead of repeating its "no such operation".
 func TestCallOfAnOlderDaemon(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Dir(SocketPath(dir)), 0o700); err != nil {

@@ -6,6 +6,8 @@ import (
 	"headgate/vip/grade"
 )
 
+// A host's health grade decides whether its traffic fails over to another host. Current is the best grade.
+// Only faults of the host itself may lower the grade, and each of them must also show as degraded in the status.
 func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 	fullDisk := Resource{Kind: "disk", Name: "stateDir", Used: 96, Limit: 100, State: ResourceLow}
 	noConnections := Resource{Kind: "connections", Used: 100, Limit: 100, State: ResourceExhausted}
@@ -26,6 +28,7 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"a full disk", func(s *Status) { s.Resources = []Resource{fullDisk} }, grade.Impaired},
 		{"a read-only disk", func(s *Status) { s.StateLog.Error = "read-only file system" }, grade.Impaired},
 		{"lost nodes", func(s *Status) { s.Reach.Frozen = "3 of 3 nodes" }, grade.Down},
+		// A failover would not help in the following cases, so the grade must stay Current.
 		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, {Kind: "body-space", Used: 30}} }, grade.Current},
 		{"overload", func(s *Status) { failedPush(s); s.Resources = []Resource{noConnections} }, grade.Current},
 		{"a broken Ingress", func(s *Status) { s.Problems, s.TooLarge = []Problem{{Name: "shop"}}, []string{"shop"} }, grade.Current},

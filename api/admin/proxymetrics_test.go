@@ -20,8 +20,8 @@ import (
 	"headgate/api/proxymetrics"
 )
 
-// TestProxyMetrics: whatever the proxy says, the daemon's own metrics come; what is not a text exposition of its own
-// families counts as no answer.
+// A scrape combines the daemon's metrics with those of the proxy (nginx). The daemon's metrics must be served whatever the proxy
+// returns. headgate_proxy_up must be 0 if the proxy's response is missing or malformed, or has metrics that are not the proxy's own.
 func TestProxyMetrics(t *testing.T) {
 	const good = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +
 		"headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 7\n"
@@ -73,7 +73,7 @@ func TestProxyMetrics(t *testing.T) {
 	}
 }
 
-// TestLargeProxyMetrics: they reach the client as the proxy wrote them, with and without compression.
+// Proxy metrics that are too large to parse must reach the scraper unchanged, with and without compression.
 func TestLargeProxyMetrics(t *testing.T) {
 	text := strings.Repeat("# a comment, which a parser would drop\n", maxParsedBytes/30) + "headgate_proxy_workers 2\n"
 	m := NewMetrics(healthy)
@@ -98,7 +98,8 @@ func TestLargeProxyMetrics(t *testing.T) {
 	}
 }
 
-// TestUnitsThatHangAreAskedTogether: their waits do not add up, and what the daemon knows is served, also in translation.
+// When all of headgate's processes hang, a scrape must take only as long as the longest timeout.
+// It must still contain the daemon's metrics and the translator's output.
 func TestUnitsThatHangAreAskedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(context.Context) Collector { <-time.After(3 * time.Second); return nil }
@@ -125,7 +126,8 @@ func TestUnitsThatHangAreAskedTogether(t *testing.T) {
 	})
 }
 
-// routeLines is the proxy's response for some routes that have had one request each.
+// routeLines returns a response of the proxy in its compact format, with one tab-separated line of counters per route.
+// Each route has had one request.
 func routeLines(routes int) (text []byte) {
 	for i := range routes {
 		text = fmt.Appendf(text, "#route\t90\t1200\t2 1\t1 1\tGET/200=1 \t\th%d.test\tshop/h%[1]d\tcart\t80\n", i)
@@ -167,7 +169,7 @@ func TestProtobufHasTheSameSeriesAsText(t *testing.T) {
 	}
 }
 
-// A route has 31 series here. Parsing them would take about a thousand allocations.
+// Each route expands to 31 series, and parsing them would take about 1,000 allocations. A scrape in the text format must avoid that.
 func TestAScrapeAllocatesLittleForEachRoute(t *testing.T) {
 	const routes = 2000
 	response := routeLines(routes)

@@ -21,19 +21,20 @@ const (
 // UnitBytes is the Resource.Unit of memory and disk space.
 const UnitBytes = "bytes"
 
-// Resource is the usage of one finite resource of the host. component/resources measures them.
+// Resource is the usage of one finite resource of the host, such as disk space or connections. component/resources measures it.
 type Resource struct {
-	// Kind is the label "resource" of the metrics, such as "disk". Name tells apart the resources of one kind, such as "stateDir".
+	// Kind is the type of resource, such as "disk". It is also the metrics label "resource".
+	// Name distinguishes resources of the same kind, such as "stateDir".
 	Kind string `json:"kind"`
 	Name string `json:"name"`
-	// Unit is "bytes", or empty for a number of things.
+	// Unit is "bytes", or empty for a count.
 	Unit  string        `json:"unit,omitempty"`
 	Used  int64         `json:"used"`
 	Limit int64         `json:"limit"`
 	State ResourceState `json:"state"`
-	// Users are those who use the most, as far as they are known.
+	// Users lists the largest consumers, if they are known.
 	Users []ResourceUser `json:"users,omitempty"`
-	// Remedy says what to do. It is empty while the state is ok.
+	// Remedy tells the administrator how to fix a shortage. It is empty while State is ResourceOK.
 	Remedy string `json:"remedy,omitempty"`
 }
 

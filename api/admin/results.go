@@ -1,22 +1,23 @@
 package admin
 
-// Reconfiguration is the result of a reload, or its preview: the changed keys of the configuration file, grouped by what applies them.
+// Reconfiguration is the result of `headgate reload`, or of its dry run. It lists the keys of the configuration file that have changed.
 type Reconfiguration struct {
-	// File is the daemon's configuration file; "" if it has none.
+	// File is the path of the daemon's configuration file. It is empty if the daemon has none.
 	File string `json:"file"`
-	// Reload are the keys that a reload applies. Restart and RestartVIP need a restart of the daemon or the VIP process. Each list is in the
-	// order of the reference page.
+	// Reload lists the keys that take effect without a restart. Restart lists the keys that need a restart of the daemon, and RestartVIP
+	// the keys that need a restart of headgate-vip. Each list has the order of the configuration reference.
 	Reload     []string `json:"reload"`
 	Restart    []string `json:"restart"`
 	RestartVIP []string `json:"restartVIP"`
-	// Done reports that the keys of Reload are in force now. It is false in a preview.
+	// Done is true if the daemon has applied the keys in Reload. It is false for a dry run.
 	Done bool `json:"done"`
-	// Pending says why the proxy does not have them yet, although they are in force in the daemon; "" when it has.
+	// Pending explains why nginx does not have the applied changes yet. It is empty once nginx has them.
 	Pending string `json:"pending,omitempty"`
-	// Refused says which files of proxy.includeDir are not in force, and why. All else is.
+	// Refused lists the custom nginx files in proxy.includeDir that were rejected, with the reasons. The rest of the reload is not affected.
 	Refused []string `json:"refused,omitempty"`
 }
 
+// Normal returns a copy whose lists of keys are never nil, so that JSON shows [] instead of null.
 func (r Reconfiguration) Normal() Reconfiguration {
 	r.Reload = append([]string{}, r.Reload...)
 	r.Restart = append([]string{}, r.Restart...)
@@ -29,14 +30,15 @@ func (r Reconfiguration) Changed() bool {
 	return len(r.Reload)+len(r.Restart)+len(r.RestartVIP) > 0
 }
 
-// Acceptance is the answer to `headgate accept`.
+// Acceptance is the response to `headgate accept`. With that command, an administrator confirms a suspicious change that the daemon
+// has held back, such as the sudden deletion of most routes.
 type Acceptance struct {
-	// Held is the loss that was accepted; null if there was none.
+	// Held is the mass deletion that is now applied, or nil if none was held back.
 	Held *Held `json:"held"`
-	// Endpoints counts the endpoints whose quarantine has ended.
+	// Endpoints is the number of endpoints that get traffic again. They were quarantined because the cluster might have been rebuilt.
 	Endpoints int `json:"endpoints,omitempty"`
-	// Dismissed is true if nothing was held back, but the status reported a loss that had already been applied.
+	// Dismissed is true if the command only cleared a warning about a deletion that had already been applied.
 	Dismissed bool `json:"dismissed,omitempty"`
-	// Group says what was accepted about this host's place in its group, such as a new cluster.
+	// Group describes an accepted change that concerns all edge hosts, such as a switch to a new cluster.
 	Group string `json:"group,omitempty"`
 }

@@ -16,27 +16,28 @@ import (
 // ErrRunning reports that another daemon holds the runtime directory.
 var ErrRunning = errors.New("another headgate runs on this runtime directory")
 
-// TopicPath and the name of a topic are where the VIP process delivers the messages of other hosts' daemons.
+// TopicPath, followed by a topic name, is the URL path at which the daemon receives messages from the daemons of other hosts.
+// The local VIP process (headgate-vip), which connects the hosts, delivers them.
 const TopicPath = "/v1/topic/"
 
-// ProgrammedPath is where the VIP process asks, for another host, whether a Gateway is applied.
+// ProgrammedPath is the URL path at which the VIP process asks, on behalf of another host, whether this host has applied a Gateway.
 const ProgrammedPath = "/v1/programmed"
 
-// SocketPath gives the path of the admin socket of a daemon with that runtime directory.
+// SocketPath returns the path of the admin socket, the Unix socket on which the daemon serves HTTP to local commands.
 func SocketPath(runtimeDir string) string { return filepath.Join(runtimeDir, "admin", "admin.sock") }
 
-// LockPath gives the path of the file that a daemon keeps locked while it runs.
+// LockPath returns the path of the file that a daemon keeps locked while it runs.
 func LockPath(runtimeDir string) string { return lockPath(SocketPath(runtimeDir)) }
 
 // Socket is a daemon's lock on its runtime directory, and its admin socket.
 type Socket struct{ socket *socket.Socket }
 
-// Open locks runtimeDir for this process and listens on <runtimeDir>/admin/admin.sock. The mode 0750 of the folder protects the socket. A
-// second daemon gets ErrRunning with the PID of the first. The lock of a killed daemon is free.
+// Open locks runtimeDir for this process, and listens on <runtimeDir>/admin/admin.sock. Access is controlled by the folder's mode, 0750.
+// If another daemon is running, Open returns ErrRunning with that daemon's PID. A daemon that was killed no longer holds the lock.
 func Open(ctx context.Context, runtimeDir string) (*Socket, error) {
 	path := SocketPath(runtimeDir)
 	dir := filepath.Dir(path)
-	if err := os.MkdirAll(runtimeDir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
+	if err := os.MkdirAll(runtimeDir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
 		return nil, fmt.Errorf("runtimeDir: the folder %s cannot be made: %w: write the path of a folder that this user may make and write", runtimeDir, err)
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -60,16 +61,16 @@ func lockPath(socketPath string) string {
 	return filepath.Join(filepath.Dir(socketPath), "daemon.lock")
 }
 
-// Answers are what the socket serves. Several goroutines call them at once.
+// Handlers are the functions behind the admin socket. They must be safe for concurrent use.
 type Answers struct {
 	Status func() Status
-	// Await is Status once the newest state is in force, or the context has ended; may be nil.
+	// Await is like Status, but first waits until the newest state is applied or the context ends. It may be nil.
 	Await func(context.Context) Status
-	// Routes are all other handlers, by their pattern for http.ServeMux.
+	// Routes maps http.ServeMux patterns to all other handlers.
 	Routes map[string]http.Handler
 }
 
-// Serve answers until ctx ends; then it lets running requests finish for a second and removes the socket.
+// Serve handles requests until ctx ends. It then gives running requests one second to finish, and removes the socket.
 func (s *Socket) Serve(ctx context.Context, a Answers) error {
 	return s.socket.Serve(ctx, a.handler())
 }

@@ -10,7 +10,8 @@ import (
 const caRotated = "has published a new CA, which this host now trusts; " +
 	"replace the kubeconfig before the old CA and the old ServiceAccount key are removed"
 
-// sourceConditions describes the connection to the home cluster, or the folders of manifests.
+// sourceConditions returns the faults (conditions) of the source from which the daemon reads its Kubernetes objects.
+// The source is a cluster or folders of manifests. With several clusters, it is the "home" cluster, which defines the routes.
 func (s Status) sourceConditions() (list health.List) {
 	if c, found := s.Source.condition(); found {
 		if s.Source.Failing() {
@@ -50,7 +51,7 @@ func (s Source) describeMissingPermissions() string {
 	return "the roles do not allow this host to " + text + "; `headgate bootstrap` restores deleted roles and bindings"
 }
 
-// condition says why the source is not read as it should be. It returns false if all is well.
+// condition returns the reason why the source is not being read correctly. It returns false if there is no fault.
 func (s Source) condition() (health.Condition, bool) {
 	switch {
 	case !s.Synced && !s.Healthy && s.Error != "":
@@ -68,7 +69,7 @@ func (s Source) condition() (health.Condition, bool) {
 	return health.Condition{}, false
 }
 
-// servedStateConditions lists the reasons for which the host serves something other than what the source lists now.
+// servedStateConditions returns the reasons why the host serves an older state than the source currently has.
 func (s Status) servedStateConditions() (list health.List) {
 	if h := s.LossGuard.Held; h != nil {
 		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
@@ -90,7 +91,8 @@ func (s Status) servedStateConditions() (list health.List) {
 	return list
 }
 
-// clusterConditions ignores the clusters that get no traffic, because they may be half built or already shut down.
+// clusterConditions returns the faults of each cluster on a host with several clusters.
+// It ignores clusters that get no traffic, because they may be half built or already shut down.
 func (s Status) clusterConditions() (list health.List) {
 	for _, cluster := range s.Clusters {
 		if cluster.InUse {
@@ -102,7 +104,7 @@ func (s Status) clusterConditions() (list health.List) {
 
 func (c Cluster) conditions() (list health.List) {
 	for _, problem := range c.Problems {
-		if !c.Home || problem != c.Source.Error { // sourceConditions reports the connection to the home
+		if !c.Home || problem != c.Source.Error { // sourceConditions already reports the home cluster's connection error
 			list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
 		}
 	}

@@ -1,5 +1,5 @@
-// Package admin is the daemon's admin socket with its client, the Status that it serves, and the Prometheus metrics that are derived from
-// that. It decides nothing; daemon fills in the Status and runs the servers.
+// Package admin implements the daemon's admin socket and its client. It also defines the Status that the socket serves, and the
+// Prometheus metrics that are derived from it. Package daemon fills in the Status and runs the servers.
 package admin
 
 import (
@@ -16,21 +16,24 @@ import (
 	"headgate/vip/grade"
 )
 
-// Status describes the host at one time. `headgate status -o json` prints it, so fields are only ever added.
+// Status is a snapshot of one edge host. `headgate status -o json` prints it, so fields must never be removed or renamed.
+//
+// The daemon reads Kubernetes objects from a source (a cluster or files). In each sync pass, it computes the desired state and pushes
+// the changes to the proxy (nginx). Each push has a revision number, and is also appended to the state log on disk.
 type Status struct {
 	Version string    `json:"version"`
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
-	Time    time.Time `json:"time"` // when this was put together
-	// BinaryVersion is that of the command that asked, which adds it.
+	Time    time.Time `json:"time"` // when the snapshot was taken
+	// BinaryVersion is the version of the CLI that requested the status. The CLI sets it.
 	BinaryVersion string `json:"binaryVersion,omitempty"`
 
 	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normal sets it.
 	State health.State `json:"state,omitempty"`
-	// Conditions is complete after Normal. Before that, it holds only what components and other processes have reported.
-	// Code should read AllConditions, which is right in both cases.
+	// Conditions lists the faults of the host. Until Normal is called, it has only those that components and other processes reported.
+	// Use AllConditions, which always returns the complete list.
 	Conditions health.List `json:"conditions"`
-	// Grade is the health of the host, by which the group places its addresses.
+	// Grade rates the health of the host. A group of hosts prefers the best-graded hosts for its virtual IP addresses (VIPs).
 	Grade grade.Assessment `json:"grade,omitzero"`
 	// FailedRequests says why requests have failed in the last five minutes, on any host of the group.
 	FailedRequests []failure.Summary `json:"failedRequests,omitempty"`
@@ -41,47 +44,46 @@ type Status struct {
 	Revision Revision `json:"revision"`
 	Proxy    Proxy    `json:"proxy"`
 	StateLog StateLog `json:"stateLog"`
-	// Each is left out if the process neither runs nor is needed.
+	// The helper processes for VIPs and for TCP proxying. Each is nil if it is neither running nor needed.
 	VIPProcess    *Process `json:"vipProcess,omitempty"`
 	StreamProcess *Process `json:"streamProcess,omitempty"`
-	// Pending says what keeps the newest state from being in force. Only the answers of Await have it.
+	// Pending lists the reasons why the newest state is not fully applied yet. It is set only for `headgate status --wait`.
 	Pending []string `json:"pending,omitempty"`
 
 	Health    Health        `json:"health"`
 	LossGuard LossGuard     `json:"lossGuard"`
-	Reach     reach.Summary `json:"reach,omitzero"`
+	Reach     reach.Summary `json:"reach,omitzero"` // how the host reaches the pods
 	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
 	Tracing   Tracing       `json:"tracing,omitzero"`
 	Group     Group         `json:"group,omitzero"`
 	// Clusters is empty unless the configuration lists several.
 	Clusters []Cluster `json:"clusters,omitempty"`
 
-	// LastKnownGood reports that what is served comes from the state log alone: no source has been
-	// complete since the start.
+	// LastKnownGood is true while the host serves only the state log, because the daemon has not read its source completely since it started.
 	LastKnownGood bool `json:"lastKnownGood"`
-	// LastKnownGoodState says which state that is.
+	// LastKnownGoodState identifies the state that is served while LastKnownGood is true.
 	LastKnownGoodState *LastKnownGoodState `json:"lastKnownGoodState,omitempty"`
-	// Ready reports that the proxy was seen to serve a complete desired state.
+	// Ready is true if the proxy has confirmed that it serves a complete state.
 	Ready bool `json:"ready"`
-	// Error is what the last pass could not do; "" when it did everything. It is retried.
+	// Error is the error of the last sync pass, which will be retried. It is empty if the pass succeeded.
 	Error string `json:"error,omitempty"`
-	// Forwarding says why TCP and UDP services do not reach the kernel.
+	// Forwarding explains why the kernel's rules for TCP and UDP Services could not be updated.
 	Forwarding string `json:"forwarding,omitempty"`
 	// RefusedConfig says why the configuration file on disk is invalid. The host uses the last accepted configuration instead.
 	RefusedConfig string `json:"refusedConfig,omitempty"`
 	// PendingRestart lists the changed keys of the configuration that wait for a restart. Each entry names the command for one unit.
 	PendingRestart []string `json:"pendingRestart,omitempty"`
-	// RefusedIncludes says which files of proxy.includeDir are refused, and why. Their last accepted versions stay in force.
+	// RefusedIncludes lists the rejected custom nginx files in proxy.includeDir, with the reasons. Their last valid versions stay in use.
 	RefusedIncludes []string `json:"refusedIncludes,omitempty"`
-	// MissingIncludes lists the files of proxy.includeDir that should be in force, but of which nginx accepts no version.
+	// MissingIncludes lists the files of proxy.includeDir that are not applied at all, because nginx accepts no version of them.
 	MissingIncludes []string `json:"missingIncludes,omitempty"`
 	// FailedComponents lists the host features that cannot start. The daemon keeps serving, and retries them.
 	FailedComponents []FailedComponent `json:"failedComponents,omitempty"`
-	// ACME says what is wrong with this host's part in ordering certificates.
+	// ACME lists the faults of this host's ACME client.
 	ACME []string `json:"acme,omitempty"`
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
 	Rival string `json:"rival,omitempty"`
-	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
+	// TooLarge names the objects that are too large for the proxy, such as "host/shop.example.com". The proxy keeps their previous versions.
 	TooLarge []string `json:"tooLarge,omitempty"`
 
 	// Resources shows how full the finite resources of the host are. The values are a few seconds old.
@@ -104,10 +106,10 @@ type FailedComponent struct {
 	Error string `json:"error"`
 }
 
-// ConfigMap is what the ConfigMap of ingress-nginx contributes to the configuration.
+// ConfigMap describes the settings that are taken from an ingress-nginx ConfigMap.
 type ConfigMap struct {
 	Name string `json:"name"`
-	// Keys are those of its keys that are in force; Settings are the keys of headgate.yaml that they change.
+	// Keys lists the applied keys of the ConfigMap. Settings lists the keys of headgate.yaml that they change.
 	Keys     []string `json:"keys,omitempty"`
 	Settings []string `json:"settings,omitempty"`
 }
@@ -115,10 +117,10 @@ type ConfigMap struct {
 // LastKnownGoodState is the state that the proxy loaded from the state log.
 type LastKnownGoodState struct {
 	Revision uint64    `json:"revision"`
-	Pushed   time.Time `json:"pushed,omitzero"` // when it was pushed; left out where that is not known
+	Pushed   time.Time `json:"pushed,omitzero"` // omitted if unknown
 }
 
-// String returns the revision and its time, to follow a sentence.
+// String returns a suffix for a message, such as ", revision 41 of 2026-11-29T00:00:00Z". It returns "" if l is nil.
 func (l *LastKnownGoodState) String() string {
 	if l == nil {
 		return ""
@@ -129,28 +131,28 @@ func (l *LastKnownGoodState) String() string {
 	return fmt.Sprintf(", revision %d of %s", l.Revision, stamp(l.Pushed))
 }
 
-// Source is where the objects come from.
+// Source is the state of the daemon's connection to a cluster, or of its manifest folders.
 type Source struct {
 	Kind   string `json:"kind"`   // "cluster", "manifests" or "standalone"
 	Detail string `json:"detail"` // API server or folders
 	Synced bool   `json:"synced"` // everything was read at least once
-	// Healthy is false while the source cannot be read; what is served stays.
+	// Healthy is false while the source cannot be read. The host then keeps serving its last state.
 	Healthy bool      `json:"healthy"`
 	Since   time.Time `json:"since"` // when Healthy last changed
 	Error   string    `json:"error,omitempty"`
-	// PreviousKubeconfig is true while the kubeconfig on disk is not in use, and the previous one still reads the cluster without a fault.
-	// Healthy is false then, because the next restart would lose that connection.
+	// PreviousKubeconfig is true if the daemon cannot use the kubeconfig on disk, but still reads the cluster with the previous one.
+	// Healthy is then false, because a restart would lose that connection.
 	PreviousKubeconfig bool `json:"previousKubeconfig,omitempty"`
-	// StoredAt is the time of the stored copy that stands in for a home cluster that has not been read since the daemon started.
-	// StoredCopyError says why no such copy can be used. Both are missing unless several clusters are configured.
+	// These two fields apply only with several clusters, while the main ("home") cluster has not been read since the daemon started.
+	// StoredAt is the time of the saved copy that is used instead. StoredCopyError explains why no such copy can be used.
 	StoredAt        time.Time `json:"storedAt,omitzero"`
 	StoredCopyError string    `json:"storedCopyError,omitempty"`
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
 	APIServer       string   `json:"apiServer,omitempty"`
 	OtherAPIServers []string `json:"otherApiServers,omitempty"`
-	// MissingPermissions are those that the host uses and its roles do not grant, such as "watch services".
+	// MissingPermissions lists the RBAC permissions that the host needs but lacks, such as "watch services".
 	MissingPermissions []string `json:"missingPermissions,omitempty"`
-	// Credential is missing if the kubeconfig has no credential with a known expiry.
+	// Credential is nil if the kubeconfig has no credential with a known expiry.
 	Credential *Credential `json:"credential,omitempty"`
 	// CARotated is true if the cluster has published a new CA since the kubeconfig came into use.
 	CARotated bool `json:"caRotated,omitempty"`
@@ -169,22 +171,22 @@ func (s Status) CredentialExpiring() bool {
 	return s.Source.Credential != nil && !s.Time.Before(s.Source.Credential.WarnFrom)
 }
 
-// Revision compares what is wanted with what the proxy acknowledged.
+// Revision holds the revision that the proxy should have, and the last revision that it has acknowledged.
 type Revision struct {
 	Desired uint64 `json:"desired"`
 	Applied uint64 `json:"applied"`
 }
 
-// Proxy is what the proxy reported when it was last asked.
+// Proxy is the state of nginx when the daemon last queried it.
 type Proxy struct {
-	Mode         string   `json:"mode"` // "managed" or "external"
+	Mode         string   `json:"mode"` // "managed" if the daemon starts nginx, otherwise "external"
 	Reachable    bool     `json:"reachable"`
-	Error        string   `json:"error,omitempty"` // why it does not answer, or why it was not started
-	Restarts     int      `json:"restarts"`        // of a managed proxy that had died
+	Error        string   `json:"error,omitempty"` // why nginx does not respond, or was not started
+	Restarts     int      `json:"restarts"`        // how often the daemon has restarted a dead nginx
 	MasterPID    int      `json:"masterPid"`
 	NginxVersion string   `json:"nginxVersion"`
 	LuaBuild     string   `json:"luaBuild"`
-	Generation   string   `json:"generation"`
+	Generation   string   `json:"generation"` // identifies the loaded nginx.conf
 	Workers      []Worker `json:"workers"`
 	// The shared dict for pushed state, in bytes; 0 when unknown.
 	DictCapacityBytes int64 `json:"dictCapacityBytes"`
@@ -196,7 +198,7 @@ type Proxy struct {
 	LastCrashMs   int64  `json:"lastCrashMs,omitempty"`
 }
 
-// Worker is one nginx worker. An idle one catches up with its next request.
+// Worker is one nginx worker process. An idle worker may show an old revision, because it loads updates with its next request.
 type Worker struct {
 	PID        int      `json:"pid"`
 	Generation string   `json:"generation"`
@@ -207,7 +209,8 @@ type Worker struct {
 	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
 
-// hungAfter is above the age at which the proxy drops the report of a worker that is leaving.
+// hungAfter is how long a worker may go without reporting before it counts as hung.
+// The proxy drops the report of an exiting worker sooner, so such a worker is not mistaken for a hung one.
 const hungAfter = 15 * time.Second
 
 // StateLog is the pushed state on disk, from which the proxy starts without the daemon.
@@ -217,53 +220,54 @@ type StateLog struct {
 	Error     string `json:"error,omitempty"` // why it is not written
 }
 
-// Health is what the active health checks found. A peer that two upstreams check in the same way counts once.
+// Health summarizes the active health checks of endpoints. An endpoint that two upstreams check in the same way is counted once.
 type Health struct {
 	Up      int `json:"up"`
 	Down    int `json:"down"`
 	Unknown int `json:"unknown"` // no result yet; assumed healthy
-	// AllDown are upstreams whose peers are all down: they are used anyway.
+	// AllDown lists the upstreams whose endpoints all fail their checks. Those endpoints get traffic anyway.
 	AllDown   []string `json:"allDown,omitempty"`
-	Running   int      `json:"running"` // checks at this moment
-	LateMs    int64    `json:"lateMs"`  // how far the checks are behind
+	Running   int      `json:"running"` // checks in progress
+	LateMs    int64    `json:"lateMs"`  // how far the checks are behind schedule
 	Succeeded uint64   `json:"succeeded"`
 	Failed    uint64   `json:"failed"`
-	Void      uint64   `json:"void"` // inconclusive
+	Void      uint64   `json:"void"` // checks without a conclusive result
 	WentDown  uint64   `json:"wentDown"`
 	CameUp    uint64   `json:"cameUp"`
 }
 
-// LossGuard describes a mass deletion that is held back, and the age of the served state.
+// LossGuard is the state of the protection against a faulty API server. If many objects vanish at once, the daemon holds their
+// deletion back and keeps serving them. LossGuard also reports the age of the served state.
 type LossGuard struct {
 	// Held is null if nothing is held back.
 	Held       *Held   `json:"held,omitempty"`
-	AgeSeconds float64 `json:"ageSeconds"` // of the last good reading of the source; 0 while it is current
+	AgeSeconds float64 `json:"ageSeconds"` // time since the source was last readable; 0 while it is readable
 	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
 	MaxAgeSeconds float64 `json:"maxAgeSeconds"`
 	TooOld        bool    `json:"tooOld"`
-	Holds         uint64  `json:"holds"` // since the start
+	Holds         uint64  `json:"holds"` // deletions held back since the daemon started
 }
 
 // Held is a mass deletion that has not been applied yet.
 type Held struct {
 	Since time.Time `json:"since"`
-	Until time.Time `json:"until"` // at the latest
+	Until time.Time `json:"until"` // when the deletion is applied at the latest
 	Why   string    `json:"why"`
-	// Withheld reports that only the state log has been served since the start, and nothing of this source.
+	// Withheld is true if the whole source is held back, so that only the state log has been served since the daemon started.
 	Withheld bool   `json:"withheld"`
 	Before   Amount `json:"before"`
 	Now      Amount `json:"now"`
 }
 
-// Amount counts objects.
+// Amount is the number of objects of each kind in the source.
 type Amount struct {
 	Routes    int `json:"routes"`
 	Endpoints int `json:"endpoints"`
 	Services  int `json:"services"`
 	Secrets   int `json:"secrets"`
-	// LoadBalancers are those of Services that have this type.
+	// LoadBalancers is how many of the Services have the type LoadBalancer.
 	LoadBalancers int `json:"loadBalancers,omitempty"`
-	// GatewayRoutes are the routes of Gateway API, while a Gateway is ours.
+	// GatewayRoutes is the number of Gateway API routes. They are counted only if headgate serves at least one Gateway.
 	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
 }
 
@@ -272,14 +276,14 @@ func (a Amount) String() string {
 	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes+a.GatewayRoutes, a.Endpoints, a.Services, a.Secrets)
 }
 
-// Counts are the sizes of what is served.
+// Counts holds the numbers of served objects. Hosts are hostnames, and Peers are endpoints.
 type Counts struct {
 	Hosts        int `json:"hosts"`
 	Routes       int `json:"routes"`
 	Upstreams    int `json:"upstreams"`
 	Peers        int `json:"peers"`
 	Certificates int `json:"certificates"`
-	// Of the Gateways, UnprogrammedGateways lack their address or any valid listener.
+	// UnprogrammedGateways is how many of the Gateways have no address or no valid listener.
 	Gateways             int `json:"gateways,omitempty"`
 	UnprogrammedGateways int `json:"unprogrammedGateways,omitempty"`
 }
@@ -291,7 +295,7 @@ type Reload struct {
 	Error   string    `json:"error,omitempty"`
 }
 
-// Problem is something wrong with one object; it costs that object only.
+// Problem is a mistake in one Kubernetes object. It does not affect other objects.
 type Problem struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`
@@ -303,7 +307,7 @@ type Problem struct {
 	Warning   bool   `json:"warning"` // served anyway
 }
 
-// Object names what the problem is about, for people.
+// Object returns a readable name of the object, such as "Ingress shop/web (shop.yaml:12)".
 func (p Problem) Object() string {
 	name := p.Name
 	if p.Namespace != "" {
@@ -319,11 +323,11 @@ func (p Problem) Object() string {
 	return name
 }
 
-// Certificate is one that is served.
+// Certificate is a TLS certificate that the host serves.
 type Certificate struct {
 	ID       string    `json:"id"` // namespace/name of the Secret
 	NotAfter time.Time `json:"notAfter"`
-	// NotBefore is left out for the generated certificate.
+	// NotBefore is omitted for the default certificate that headgate generates.
 	NotBefore time.Time `json:"notBefore,omitzero"`
 }
 
@@ -334,8 +338,8 @@ func (c Certificate) ExpiresSoon(now time.Time) bool {
 	return c.NotAfter.Sub(now) < min(c.NotAfter.Sub(c.NotBefore)/6, 30*24*time.Hour)
 }
 
-// OneLine makes a text fit one line of a terminal or of sd_notify, where a line feed would begin another assignment. The JSON has the whole
-// text.
+// OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for
+// sd_notify, where a line feed would start a new variable. JSON output keeps the full text.
 func OneLine(text string) string {
 	const most = 400
 	text = textfile.Printable(strings.ReplaceAll(text, "\n", "; "), ' ')
@@ -385,7 +389,7 @@ func (s Status) Normal() Status {
 	return s
 }
 
-// Line gives the problem on one line: severity, object, field, reason, message.
+// Line formats the problem as "SEVERITY OBJECT FIELD: REASON: MESSAGE". It omits the field if the message already names it.
 func (p Problem) Line() string {
 	where := p.Object()
 	if p.Field != "" && !problem.Names(p.Message, p.Field) {

@@ -9,7 +9,8 @@ import (
 	"headgate/internal/metric"
 )
 
-// Tracing counts traced requests since the start, except RejectedSpans and Retries.
+// Tracing holds the statistics of the trace exporter since the daemon started.
+// RejectedSpans counts spans, and Retries counts deliveries. All other numbers count traced requests.
 type Tracing struct {
 	Exported        uint64 `json:"exported"`
 	DroppedByProxy  uint64 `json:"droppedByProxy"`
@@ -46,7 +47,7 @@ func tracingMetrics() metric.Table[Status] {
 	}
 }
 
-// Exemplar is a traced request that a bucket has counted.
+// Exemplar is a sample request from one histogram bucket. Its trace ID lets a dashboard link from the bucket to a trace.
 type Exemplar struct {
 	TraceID string
 	Seconds float64
@@ -55,17 +56,19 @@ type Exemplar struct {
 
 // Exemplars links the histogram of request durations to traces.
 type Exemplars struct {
-	// Enabled also offers OpenMetrics, the only text format with exemplars. It writes le="1" as le="1.0", so it is not offered always.
+	// Enabled reports whether exemplars are on. Only then is OpenMetrics offered, the only text format that supports them.
+	// It is not offered otherwise, because it changes bucket labels from le="1" to le="1.0".
 	Enabled func() bool
-	// Find takes the labels of a series and the index of a bucket.
+	// Find returns the exemplar for one bucket of the series with these labels, if there is one.
 	Find func(labels map[string]string, bucket int) (Exemplar, bool)
 }
 
-// Link must be called before Serve.
+// SetExemplars sets the source of exemplars. Call it before Serve.
 func (m *Metrics) Link(x Exemplars) { m.exemplars = x }
 
 func (x Exemplars) enabled() bool { return x.Enabled != nil && x.Enabled() }
 
+// attach adds the exemplars to the buckets of the proxy's request duration histogram.
 func (x Exemplars) attach(families []*dto.MetricFamily) {
 	labels := map[string]string{}
 	for _, f := range families {

@@ -1,5 +1,5 @@
-// Package audit records who changed what in a running process. Each record is a line of the log, whatever the log level, so
-// it reaches the journal. The daemon and the VIP process each have a Trail.
+// Package audit records who changed what in a running headgate process. Each entry is written to the log regardless of the log level,
+// so it always reaches the journal. The daemon and headgate-vip each have their own Trail.
 package audit
 
 import (
@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	mostEntries = 1000
-	mostBytes   = 1024 // of one field
+	mostEntries = 1000 // kept in memory
+	mostBytes   = 1024 // longer values of Detail and Error are truncated
 )
 
 // Entry is one attempt to change something.
@@ -39,7 +39,7 @@ type Trail struct {
 	latest []Entry
 }
 
-// New makes a Trail. notify gets each entry and must not block; it may be nil.
+// New returns an empty Trail. If notify is not nil, it is called for each entry, and must not block.
 func New(log *slog.Logger, notify func(Entry)) *Trail { return &Trail{log: log, notify: notify} }
 
 // Record adds an entry and sets its time.
@@ -53,8 +53,8 @@ func (t *Trail) Record(ctx context.Context, e Entry) {
 	if e.Error != "" {
 		line.Add("err", e.Error)
 	}
-	// The handler is called directly: whoever raises the log level must not hide what they do next.
-	_ = t.log.Handler().Handle(ctx, line) // a log that fails cannot be reported anywhere
+	// Call the handler directly to bypass the log level. Otherwise a user could hide changes by raising the level first.
+	_ = t.log.Handler().Handle(ctx, line) // there is nowhere to report a failure of the log
 
 	t.mu.Lock()
 	t.latest = append(t.latest[max(0, len(t.latest)+1-mostEntries):], e)
@@ -73,6 +73,7 @@ func (t *Trail) Latest() []Entry {
 	return list
 }
 
+// shorten truncates text to maxFieldBytes, and collapses its white space into single spaces.
 func shorten(text string) string {
 	if len(text) > mostBytes {
 		text = strings.ToValidUTF8(text[:mostBytes], "") + "…"
@@ -80,7 +81,8 @@ func shorten(text string) string {
 	return strings.Join(strings.Fields(text), " ")
 }
 
-// Handler records each request to h on a unix socket, except GET. Their bodies are recorded too and must hold no secret.
+// Handler wraps h, a handler on a Unix socket, and records every request except GET and HEAD under the given action.
+// Request bodies are recorded too, so they must not contain secrets.
 func (t *Trail) Handler(action string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet || r.Method == http.MethodHead {
@@ -97,7 +99,7 @@ func (t *Trail) Handler(action string, h http.Handler) http.Handler {
 	})
 }
 
-// failure keeps the body of an answer that reports an error.
+// errorRecorder is a ResponseWriter that keeps a copy of the body if the status is 400 or above.
 type failure struct {
 	http.ResponseWriter
 	failed bool

@@ -15,6 +15,7 @@ import (
 
 func open(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }
 
+// assertValidAs checks whether the keyring accepts the issued secret as a credential of the given kind.
 func expect(t *testing.T, k *Keyring, kind Kind, i Issued, valid bool) {
 	t.Helper()
 	if _, ok := k.Check(kind, i.Secret); ok != valid {
@@ -25,7 +26,7 @@ func expect(t *testing.T, k *Keyring, kind Kind, i Issued, valid bool) {
 func TestCredentialsExpireAndKeepToTheirKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := open(t.TempDir())
-		token, _ := k.CreateToken(TokenRequest{"ci", Grant{api.Admin, 60}}, "root")
+		token, _ := k.CreateToken(TokenRequest{"ci", Grant{api.Admin, 60}}, "root") // valid for 60 s
 		ofToken, _ := k.LogIn(token.Secret)
 		used, _ := k.CreateLink(Grant{Role: api.Viewer}, "root")
 		unused, _ := k.CreateLink(Grant{Role: api.Viewer}, "root")
@@ -33,18 +34,19 @@ func TestCredentialsExpireAndKeepToTheirKind(t *testing.T) {
 		expect(t, k, Session, ofToken, true)
 		expect(t, k, Token, ofLink, false)
 		expect(t, k, Session, unused, false)
-		time.Sleep(linkLifetime) // of the bubble
+		time.Sleep(linkLifetime) // advances synctest's fake clock
 		expect(t, k, Token, token, false)
 		expect(t, k, Session, ofToken, false)
 		expect(t, k, link, unused, false)
 		expect(t, k, Session, ofLink, true)
-		time.Sleep(SessionLifetime) // of the bubble
+		time.Sleep(SessionLifetime) // advances the fake clock again
 		expect(t, k, Session, ofLink, false)
 	})
 }
 
+// Too many logins with one token must evict only that token's oldest session. Changing the token's role must end its sessions.
 func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
-	k := open(filepath.Join(t.TempDir(), "missing")) // sessions need no disk
+	k := open(filepath.Join(t.TempDir(), "missing")) // sessions must work even if they cannot be saved
 	_, token := mint(Credential{}, 0)
 	k.Configure(map[string]Credential{hashOf(token.Secret): {Name: "wall", Role: api.Admin}})
 	code, _ := k.CreateLink(Grant{Role: api.Admin}, "root")
@@ -69,6 +71,7 @@ func TestWhatLetsNobodyIn(t *testing.T) {
 		expect(t, k, Token, Issued{Secret: weak}, false)
 	}
 	token, _ := k.CreateToken(TokenRequest{"ci", Grant{Role: api.Admin}}, "root")
+	// A duplicate name, an invalid name, a role that tokens cannot have, and a negative lifetime.
 	for _, r := range []TokenRequest{{"ci", Grant{Role: api.Admin}}, {"a b", Grant{Role: api.Admin}}, {"x", Grant{Role: api.Local}}, {"x", Grant{api.Admin, -1}}} {
 		if _, err := k.CreateToken(r, "root"); err == nil {
 			t.Errorf("%+v is accepted", r)

@@ -1,6 +1,6 @@
-// Package auth issues and checks the credentials of the dashboard and the API: tokens for programs, one-time links, and the
-// sessions of browsers. It keeps only their hashes, in one file, so that they outlive a restart. api/dashboard asks it who
-// is calling.
+// Package auth issues and verifies the credentials for the dashboard and the API: tokens for programs, one-time login links, and
+// browser sessions. It stores only hashes of the secrets. Issued tokens and sessions are saved in a file, so they survive a restart.
+// api/dashboard uses this package to identify callers.
 package auth
 
 import (
@@ -20,13 +20,13 @@ import (
 	"headgate/internal/statefile"
 )
 
-// shortestSecret keeps out a configured token that could be guessed.
+// minSecretLength rejects tokens from the configuration that are short enough to be guessed.
 const shortestSecret = 32
 
-// Kind says how a credential is presented.
+// Kind is the type of a credential. A secret is valid only for its own kind.
 type Kind string
 
-// The kinds.
+// A Token is for programs, and a Session is for a browser. A link is a one-time code that opens a Session.
 const (
 	Token   Kind = "token"
 	Session Kind = "session"
@@ -43,7 +43,7 @@ type Credential struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// Who names the holder in the audit trail.
+// Who returns the holder's name for the audit trail, such as "token ci" or "session-1a2b3c4d of root".
 func (c Credential) Who() string {
 	if c.Kind == Token {
 		return "token " + c.Name
@@ -57,13 +57,13 @@ type Issued struct {
 	Secret string `json:"secret"`
 }
 
-// entry is an element of the file.
+// entry is a credential together with the hash of its secret, as stored in credentials.json.
 type entry struct {
 	Credential
 	Hash string `json:"sha256"`
-	// Parent is the hash of the token that a session was opened with. The session ends with it.
+	// Parent is the hash of the token with which a session was opened. The session ends when that token does.
 	Parent string `json:"parent,omitempty"`
-	// Lifetime is that of the session that a link opens.
+	// Lifetime is set only for a link. It is the lifetime of the session that the link will open.
 	Lifetime time.Duration `json:"-"`
 }
 
@@ -73,10 +73,10 @@ type Keyring struct {
 	log  *slog.Logger
 
 	mu                        sync.Mutex
-	issued, configured, links []entry
+	issued, configured, links []entry // only issued is saved; configured comes from headgate.yaml
 }
 
-// Open reads the credentials in stateDir. A file that cannot be used is reported and set aside, and lets nobody in.
+// Open loads the credentials from stateDir. If the file is damaged, Open logs a warning and sets it aside, and its credentials are lost.
 func Open(stateDir string, log *slog.Logger) *Keyring {
 	k := &Keyring{file: filepath.Join(stateDir, "credentials.json"), log: log}
 	var err error
@@ -86,7 +86,7 @@ func Open(stateDir string, log *slog.Logger) *Keyring {
 	return k
 }
 
-// Configure replaces the tokens of the configuration file. The keys are their hashes.
+// Configure replaces the tokens that come from the configuration file. The map's keys are the SHA-256 hashes of their secrets.
 func (k *Keyring) Configure(tokens map[string]Credential) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -98,7 +98,7 @@ func (k *Keyring) Configure(tokens map[string]Credential) {
 	}
 }
 
-// Check returns the valid credential of that kind that has the secret.
+// Check returns the credential of the given kind that has this secret. It returns false if there is none, or if it is no longer valid.
 func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,7 +106,7 @@ func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 	return e.Credential, ok
 }
 
-// find compares hashes, so its timing reveals nothing about a secret.
+// find returns the valid entry with this hash. It needs no constant-time comparison, because a hash reveals nothing about its secret.
 func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 	for _, list := range [][]entry{k.configured, k.issued, k.links} {
 		for _, e := range list {
@@ -118,6 +118,7 @@ func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 	return entry{}, false
 }
 
+// hasEnded reports whether an entry has expired. A session also ends if its token is gone or has a different role now.
 func (k *Keyring) ended(e entry) bool {
 	if e.Kind == Session && e.Parent != "" {
 		if parent, ok := k.find(Token, e.Parent); !ok || parent.Role != e.Role {
@@ -141,7 +142,7 @@ func (k *Keyring) save(entries []entry) error {
 	return nil
 }
 
-// hashOf gives "" for a secret that is too short to be accepted.
+// hashSecret returns the SHA-256 hash of a secret in hex. For a secret that is too short, it returns "", which matches no entry.
 func hashOf(secret string) string {
 	if len(secret) < shortestSecret {
 		return ""
@@ -150,13 +151,14 @@ func hashOf(secret string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// mint gives c a secret. A lifetime of 0 does not end.
+// generateSecret creates a random secret for c. It returns the entry to store, and the credential to hand to the user.
+// With a lifetime of 0, the credential never expires.
 func mint(c Credential, lifetime time.Duration) (entry, Issued) {
 	c.Created = time.Now()
 	if lifetime > 0 {
 		c.Expires = c.Created.Add(lifetime)
 	}
-	secret := "headgate_" + rand.Text() // the prefix is for secret scanners
+	secret := "headgate_" + rand.Text() // the prefix lets secret scanners recognize a leaked token
 	return entry{Credential: c, Hash: hashOf(secret)}, Issued{c, secret}
 }
 

@@ -7,14 +7,15 @@ import (
 )
 
 const (
-	// SessionLifetime applies unless a link asks for another.
+	// SessionLifetime is how long a dashboard session lasts, unless its login link sets a different lifetime.
 	SessionLifetime = 12 * time.Hour
 	linkLifetime    = 10 * time.Minute
-	// mostSessions bounds the unused links, the sessions of links, and those of each token. The oldest makes room.
+	// maxSessions is the limit for each of these: unused links, sessions opened with links, and sessions opened with one token.
+	// When a limit is exceeded, the oldest item is dropped.
 	mostSessions = 100
 )
 
-// CreateLink issues the code of a one-time link. The grant is that of the session that it opens.
+// CreateLink issues the secret code for a one-time login link. grant sets the role and lifetime of the session that the link opens.
 func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
 	if err := g.check(Session); err != nil {
 		return Issued{}, err
@@ -27,7 +28,7 @@ func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
 	return issued, nil
 }
 
-// Redeem uses up the code of a link and opens a session.
+// Redeem opens a session with the code of a login link, and invalidates the code. It returns false if the code is not valid.
 func (k *Keyring) Redeem(code string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -39,7 +40,7 @@ func (k *Keyring) Redeem(code string) (Issued, bool) {
 	return k.openSession(Credential{Kind: Session, Role: l.Role, Issuer: l.Issuer}, l.Lifetime, ""), true
 }
 
-// LogIn opens a session for the holder of a token.
+// LogIn opens a session with a token. It returns false if the token is not valid, or if its role allows only metrics.
 func (k *Keyring) LogIn(token string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -50,7 +51,8 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 	return k.openSession(Credential{Kind: Session, Role: t.Role, Issuer: t.Who()}, SessionLifetime, t.Hash), true
 }
 
-// openSession also succeeds on a full disk, which is when people need the dashboard.
+// openSession creates a session. tokenHash identifies the token that was used to log in, and is empty for a link.
+// It succeeds even if the session cannot be saved, because administrators need the dashboard when the disk is full.
 func (k *Keyring) openSession(c Credential, lifetime time.Duration, parent string) Issued {
 	e, issued := mint(c, lifetime)
 	issued.Name = "session-" + e.Hash[:8]

@@ -13,7 +13,7 @@ import (
 
 var tokenName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-// TokenRequest asks for a token. Without Seconds it is valid until it is revoked.
+// TokenRequest describes an API token to create. If Seconds is 0, the token is valid until it is revoked.
 type TokenRequest struct {
 	Name string `json:"name"`
 	Grant
@@ -29,7 +29,7 @@ func Bearer(r *http.Request) string {
 
 func named(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
 
-// CreateToken issues a token.
+// CreateToken issues an API token and saves its hash. issuer is the name of the user who requested it.
 func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	if !tokenName.MatchString(r.Name) {
 		return Issued{}, api.Errorf(http.StatusBadRequest, "%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
@@ -51,7 +51,7 @@ func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	return issued, nil
 }
 
-// List returns the valid tokens, then the sessions, each by name.
+// List returns all valid credentials: first the tokens and then the sessions, each sorted by name.
 func (k *Keyring) List() []Credential {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -63,7 +63,8 @@ func (k *Keyring) List() []Credential {
 	return list
 }
 
-// Revoke ends a token or a session at once, even if that cannot be saved.
+// Revoke invalidates a token or a session immediately. If the change cannot be saved, Revoke returns an error, and the credential
+// stays revoked until the daemon restarts.
 func (k *Keyring) Revoke(name string) (Credential, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

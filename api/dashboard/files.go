@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// files serves the front end. It holds no data, so it needs no credentials.
+// staticFiles serves the dashboard's HTML, scripts and styles. These files contain no user data, so they need no authentication.
 type files struct {
 	from   fs.FS
-	loaded sync.Map // name → *file
+	loaded sync.Map // maps a file name to its *cachedFile
 }
 
 type file struct {
@@ -43,6 +43,7 @@ func (f *files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
 }
 
+// load returns a file from the cache. On the first request, it reads and compresses the file and computes its ETag.
 func (f *files) load(name string) (*file, error) {
 	if known, ok := f.loaded.Load(name); ok {
 		return known.(*file), nil
@@ -53,7 +54,7 @@ func (f *files) load(name string) (*file, error) {
 	}
 	var gzipped bytes.Buffer
 	z := gzip.NewWriter(&gzipped)
-	_, _ = z.Write(plain) // a buffer does not fail
+	_, _ = z.Write(plain) // writing to a bytes.Buffer cannot fail
 	_ = z.Close()
 	made := &file{plain: plain, gzipped: gzipped.Bytes(), etag: fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain))}
 	f.loaded.Store(name, made)
