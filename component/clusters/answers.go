@@ -1,6 +1,7 @@
-// Package clusters puts several Kubernetes clusters behind one gateway. The home cluster owns the routes, and the other clusters add
-// endpoints. The package watches those clusters, adds them to every snapshot, and keeps their shares of the traffic equal on all hosts of a
-// group. See docs/design/0062-several-clusters.md.
+// Package clusters puts several Kubernetes clusters behind one gateway. One cluster, the home, defines the routes, and the other
+// clusters add endpoints for its Services. Each cluster gets a share of the traffic, and a "shift" changes these shares at run time.
+// The package watches the clusters, and makes all gateway hosts of a group use the same shares. See
+// docs/design/0062-several-clusters.md.
 package clusters
 
 import (
@@ -23,18 +24,18 @@ type Overview struct {
 type Details struct {
 	admin.Cluster
 	Namespaces []string `json:"namespaces"`
-	// NamespaceShares has the cluster's percentage of each namespace that was shifted by itself.
+	// NamespaceShares holds the cluster's share for each namespace whose traffic was shifted separately.
 	NamespaceShares map[string]snapshot.Share `json:"namespaceShares,omitempty"`
-	// Services counts the served Services for which the cluster has a healthy endpoint. Endpoints counts their ready pods.
+	// Services counts the Services behind the gateway for which this cluster has a healthy endpoint. Endpoints counts their ready pods.
 	Services  int `json:"services"`
 	Endpoints int `json:"endpoints"`
-	// Missing lists the served Services that the cluster cannot serve.
+	// Missing lists the Services behind the gateway that this cluster cannot serve.
 	Missing []Missing `json:"missing,omitempty"`
 	// Overlaps names the cluster that has the same pod network. This cluster is then reached only through NodePorts.
 	Overlaps string `json:"overlaps,omitempty"`
 }
 
-// Lacking returns the entries of Missing that are not in the home on purpose.
+// Lacking returns the entries of Missing that are real gaps, leaving out the Services that only the home is meant to serve.
 func (d Details) Lacking() (lacking []Missing) {
 	for _, missing := range d.Missing {
 		if !missing.HomeOnly {
@@ -49,7 +50,7 @@ type Missing struct {
 	Service string `json:"service"` // namespace/name
 	// Why is a short reason, such as "no ready endpoint".
 	Why string `json:"why"`
-	// HomeOnly is true if the Service stays in the home on purpose, for example because it is an authentication server.
+	// HomeOnly is true if only the home is meant to serve the Service, for example because it is an authentication server.
 	HomeOnly bool `json:"homeOnly,omitempty"`
 }
 
@@ -67,7 +68,7 @@ type Partner struct {
 type Shift struct {
 	// Percent has the new percentages of some clusters. The other clusters divide the rest in their present proportions.
 	Percent map[string]int `json:"percent,omitempty"`
-	// Standby lists the clusters that become standbys.
+	// Standby lists the clusters that become standbys, which get a Service's traffic only if no other cluster can serve it.
 	Standby []string `json:"standby,omitempty"`
 	// Namespace limits the shift to one namespace. A shift without it applies to all traffic, and ends the shifts of single namespaces.
 	Namespace string `json:"namespace,omitempty"`

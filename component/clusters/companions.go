@@ -23,8 +23,9 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// Companions returns the component that maintains companion NodePort Services. In the daemon's list, it must come after the
-// component that owns manager.
+// Companions returns the component that maintains companion Services. A companion is a NodePort Service that headgate creates for a
+// Service whose pods the gateway cannot reach directly. The setting reach.companions enables them. In the daemon's list of components,
+// this one must come after the component that owns manager.
 func Companions(h *component.Host, manager *Manager) component.Component {
 	if h.Private {
 		return component.Component{Name: "companions"}
@@ -38,20 +39,20 @@ func Companions(h *component.Host, manager *Manager) component.Component {
 	}
 }
 
-// companions runs a companion.Keeper for each cluster that has or needs a companion. Each one has its own goroutine, so an API server that
-// hangs delays no other cluster.
+// companions runs one reconciler for each cluster that has or needs a companion. Each has its own goroutine, so an API server that
+// hangs delays no other cluster. "The home" is the cluster that defines the routes.
 type companions struct {
 	*layers.Notifier
 	host    *component.Host
 	manager *Manager
-	pending atomic.Pointer[component.Sync]
-	wake    chan struct{} // capacity 1: only the newest sync run counts
+	pending atomic.Pointer[component.Sync] // the newest result of the daemon's sync that has not been handled yet
+	wake    chan struct{}                  // signals that pending is set
 
-	// searched has the Services of each cluster at the last sync run, and backends that run's backends. Only run uses them.
+	// lastServices (by cluster) and backends are the inputs of the previous call of distribute, to detect changes.
 	searched map[string][]*snapshot.Service
 	backends sorted.List[*reach.Backend]
 
-	mu      sync.Mutex                // guards keepers and their fields
+	mu      sync.Mutex                // guards reconcilers and their fields
 	keepers map[string]*clusterKeeper // by the cluster's name, which is "" if the configuration lists no clusters
 }
 
@@ -62,7 +63,8 @@ type clusterKeeper struct {
 	services []*snapshot.Service
 }
 
-// Over implements layers.Layer. The layer adds no objects: it only causes a build when the problems have changed.
+// Over implements layers.Layer. It adds no objects. The component is a layer only so that Notify can make the daemon rebuild its
+// configuration, and thereby call addProblems.
 func (c *companions) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
 
 // reconfigure causes another build, because the reload's own build still saw the previous value of reach.companions.
@@ -94,8 +96,8 @@ func (c *companions) run(ctx context.Context) error {
 	}
 }
 
-// distribute gives each cluster's keeper its demands, and starts and stops keepers. With reach.companions off, a keeper runs only until
-// it has removed the companions that are left.
+// distribute tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
+// off, a reconciler runs only until it has removed the remaining companions.
 func (c *companions) distribute(ctx context.Context, run *component.Sync, running *sync.WaitGroup) {
 	var backends sorted.List[*reach.Backend]
 	if run.Config.Reach.Companions {
@@ -126,7 +128,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 			continue // a changed endpoint must not cause a search through all Services
 		}
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
-		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // a folder of manifests has no NodePorts to allocate
+		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // without an API server, no Service can be created
 			continue
 		}
 		if keeper == nil {
@@ -140,7 +142,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 	for name, keeper := range c.keepers {
 		if active[name] == nil {
 			keeper.stop()
-			c.Notify() // its problems end
+			c.Notify() // rebuild, so that the problems of this reconciler disappear
 		}
 	}
 	c.keepers = active
@@ -215,7 +217,7 @@ func (k *clusterKeeper) stillNeeded(name string, backends []*reach.Backend) (pro
 	return problems
 }
 
-// problemOf returns a warning, because the build itself reports what happens to the traffic of a Service that cannot be reached.
+// problemOf describes a problem with a Service's companion. It is only a warning, because an unreachable Service is reported separately.
 func (k *clusterKeeper) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""

@@ -10,7 +10,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// Component always runs, because a reload can add clusters. Without any, it does no work. The Manager is nil if Host.Private is set.
+// Component returns the daemon's component that spreads traffic over several Kubernetes clusters. It runs even if no clusters are
+// configured, because a reload can add some. In the temporary gateway of a command (Host.Private), it does nothing, and the Manager is
+// nil.
 func Component(h *component.Host) (component.Component, *Manager) {
 	m := newManager(h, h.Channel(recordTopic))
 	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricTable().Docs()}

@@ -12,12 +12,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// coverage says which cluster can serve which Service, as of one sync run.
+// coverage works out which Kubernetes cluster can serve which Service, from the configuration that the proxy currently runs. An
+// upstream is one port of a Service, and a backend is the part of an upstream that lies in one cluster.
 type coverage struct {
 	run *component.Sync
-	// backends has the backends of each upstream, by the qualifier of their cluster.
+	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
-	// served has one backend of each upstream, sorted.
+	// served lists the upstreams in sorted order, each represented by its first backend.
 	served []*reach.Backend
 }
 
@@ -33,7 +34,7 @@ func newCoverage(run *component.Sync) coverage {
 	return c
 }
 
-// gap says why a cluster has no healthy endpoint for the upstream of a served backend, or returns "".
+// whyCannotServe returns why a cluster has no healthy endpoint for the upstream of served, or "" if it has one.
 func (c coverage) gap(cluster *snapshot.Cluster, served *reach.Backend) string {
 	b := c.backends[served.Upstream][cluster.Qualifier()]
 	if b == nil {
@@ -47,6 +48,7 @@ func (c coverage) gap(cluster *snapshot.Cluster, served *reach.Backend) string {
 		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
 	}
 	upstream := c.run.Result.Model.UpstreamNamed(b.Upstream)
+	// The peers are the addresses that the gateway connects to for this backend: pods or NodePorts. One usable peer is enough.
 	for _, peer := range c.run.Result.Ways.Choose(b).Peers {
 		switch {
 		case peer.Draining, peer.State == reach.Down:
@@ -66,7 +68,7 @@ func failsHealthCheck(u *model.Upstream, address netip.AddrPort) bool {
 	return found && u.Peers[at].Down
 }
 
-// describe fills in what a cluster serves and lacks. A Service is missing if any of its served ports is.
+// describe fills in which Services a cluster can and cannot serve. A Service counts as missing if any of its ports cannot be served.
 func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 	missing := map[snapshot.Key]Missing{}
 	services := map[snapshot.Key]bool{}
@@ -103,10 +105,11 @@ func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
 	}
 }
 
-// lostWith lists the Services that have a healthy endpoint in use now, and would have none with other shares.
+// servicesLostWith lists the Services that work now, but would have no healthy endpoint with the clusters and traffic shares in next.
 func (c coverage) lostWith(next []*snapshot.Cluster) []string {
 	var lost []string
 	for _, served := range c.served {
+		// Skip an upstream that only the home serves, whatever the shares, and an upstream that is down already.
 		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outage(c.run.Objects.Clusters, served) != "" {
 			continue
 		}
@@ -117,7 +120,7 @@ func (c coverage) lostWith(next []*snapshot.Cluster) []string {
 	return slices.Compact(lost)
 }
 
-// outage says why none of the clusters in use can serve an upstream, or returns "".
+// outageReason returns why none of the clusters that get traffic can serve an upstream, or "" if one can.
 func (c coverage) outage(clusters []*snapshot.Cluster, served *reach.Backend) string {
 	why := "no cluster with a weight lists its namespace"
 	for _, cluster := range clusters {

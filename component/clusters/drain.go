@@ -19,28 +19,30 @@ import (
 	"headgate/group/gossip"
 )
 
-// This file asks all hosts of the group whether they still use a cluster, for `headgate clusters wait`.
+// This file implements `headgate clusters wait`. After traffic has been shifted away from a Kubernetes cluster, it asks all gateway
+// hosts of the group whether they still have requests or connections there. If none has, the cluster is drained and can be shut down.
 
 const (
 	drainTopic gossip.Topic = "clusters-drain"
-	// recentRequest must be longer than the second in which nginx's workers report.
+	// recentRequest is how long a cluster counts as in use after a request. It must exceed 1 s, the interval at which nginx's workers
+	// report their activity.
 	recentRequest = 3 * time.Second
 )
 
 // Drain is the response of GET /clusters/{name}/drain.
 type Drain struct {
 	Cluster string `json:"cluster"`
-	// Drained is true if no host has anything left.
+	// Drained is true if no host uses the cluster any more.
 	Drained bool        `json:"drained"`
 	Hosts   []HostDrain `json:"hosts"`
 }
 
-// HostDrain is what one host still has in a cluster.
+// HostDrain describes the traffic that one gateway host still has to a cluster.
 type HostDrain struct {
 	Name string `json:"name"`
 	// Left says what keeps the cluster in use, such as "open connections: 2". It is empty if the cluster has drained on this host.
 	Left []string `json:"left,omitempty"`
-	// Connections counts the requests in flight, the WebSockets and the connections of the stream process.
+	// Connections counts the requests in flight, the WebSockets, and the proxied TCP and UDP connections.
 	Connections int `json:"connections"`
 	// IdleConnections counts the proxy's idle keepalive connections. They must end before the cluster does: if another cluster takes
 	// over its pod addresses, the proxy would reuse a dead connection, and a POST would fail.
@@ -79,7 +81,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 	return judgeDrain(in.Name, hosts, time.Duration(in.SessionIdleSeconds)*time.Second), nil
 }
 
-// servedCluster returns the last sync run and a cluster in it. The cluster is nil if that run did not have it.
+// servedCluster returns the configuration that the proxy runs, and the named cluster in it. Both are nil if it has no such cluster.
 func (m *Manager) servedCluster(name string) (*component.Sync, *snapshot.Cluster) {
 	if run := m.served.Load(); run != nil {
 		for _, c := range run.Objects.Clusters {
@@ -101,6 +103,7 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 			return fmt.Sprintf("cluster %s still has a share of namespace %s: run `headgate clusters shift %[1]s=0` first", c.Name, namespace)
 		}
 	}
+	// The home cluster, which defines the routes, keeps the traffic of Services that are not spread over clusters.
 	alone := map[string]bool{}
 	for b := range r.Backends.All() {
 		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
@@ -114,7 +117,8 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 		c.Name, firstFew(slices.Sorted(maps.Keys(alone))))
 }
 
-// whyStillNeeded finds a standby that has taken over a Service. That Service may be quiet now, but would fail without the cluster.
+// whyStillNeeded returns a reason if no other cluster can serve some Service, or "". That happens when a standby cluster has taken a
+// Service over. The Service may have no traffic now, but would fail without the cluster.
 func whyStillNeeded(run *component.Sync, c *snapshot.Cluster) string {
 	others := slices.DeleteFunc(slices.Clone(run.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
 	if lost := newCoverage(run).lostWith(others); len(lost) > 0 {
@@ -129,6 +133,7 @@ func (m *Manager) drainHandler() http.Handler {
 	})
 }
 
+// drainOfPartners asks the other hosts for their traffic to the cluster. A host that cannot be asked gets an entry with an error.
 func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDrain {
 	byName := m.silentHosts(ctx)
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
@@ -146,7 +151,7 @@ func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDra
 	return slices.SortedFunc(maps.Values(byName), func(a, b HostDrain) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// silentHosts returns the members of the group that this host does not hear. They may still serve clients behind a network partition.
+// silentHosts returns the hosts of the group that send no heartbeats. They may still serve clients behind a network partition.
 func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 	silent := map[string]HostDrain{}
 	if !m.host.InGroup() {
@@ -164,7 +169,7 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 	return silent
 }
 
-// judgeDrain fills in what is left on each host.
+// summarizeDrain fills in the field Left of each host, and decides whether the cluster is drained.
 func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
 	d := Drain{Cluster: cluster, Drained: true}
 	within := func(seconds *float64, limit time.Duration) bool { return seconds != nil && *seconds < limit.Seconds() }
@@ -183,7 +188,7 @@ func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Dr
 		} else if within(h.LastRequest, recentRequest) {
 			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequest))
 		}
-		if h.IdleConnections > 0 && len(h.Left) == 0 { // they are not worth a mention while clients are left
+		if h.IdleConnections > 0 && len(h.Left) == 0 { // mention idle connections only when nothing else is left
 			h.Left = append(h.Left, "idle keepalive connections, which end after upstreamKeepAlive.timeout")
 		}
 		d.Drained = d.Drained && len(h.Left) == 0

@@ -16,7 +16,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// drainHere counts what this host still has in a cluster.
+// drainHere counts this gateway host's remaining connections to the named Kubernetes cluster. It shows whether the cluster has drained
+// after its traffic was shifted to other clusters.
 func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	h := HostDrain{Name: m.host.Name}
 	run, c := m.servedCluster(name)
@@ -41,8 +42,8 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	return h
 }
 
-// backendAddresses returns the addresses at which connections to a cluster end. Pods that are no longer ready are included, because they
-// keep their connections. Port 0 stands for a node with direct return.
+// backendAddresses returns the pod and NodePort addresses of a cluster. It includes pods that are no longer ready, because they keep
+// their connections. Each node is also listed with port 0, which is how flows with direct server return are counted.
 func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
@@ -58,7 +59,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 			nodePorts[b.NodePort] = true
 		}
 	}
-	objects := cmp.Or(c.Objects, run.Objects)
+	objects := cmp.Or(c.Objects, run.Objects) // c.Objects is nil for the main (home) cluster
 	for slice := range objects.EndpointSlices.All() {
 		if !served[slice.Service] {
 			continue
@@ -75,7 +76,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 			add(node.ExternalIPs, port)
 		}
 	}
-	// Pod networks may overlap. The model says which cluster this host reaches at an address.
+	// The pod networks of two clusters may overlap. If the proxy's configuration assigns an address only to other clusters, exclude it.
 	own := map[netip.AddrPort]bool{}
 	for u := range run.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
@@ -86,7 +87,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	return addresses
 }
 
-// countSockets counts the busy and the idle connections of nginx and the stream process.
+// countSockets counts the busy and the idle sockets to the given addresses. They belong to nginx and to the TCP and UDP proxy.
 func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, to map[netip.AddrPort]bool) error {
 	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
 	if err != nil {
@@ -114,6 +115,7 @@ func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.
 	return nil
 }
 
+// countKernelFlows counts the connections to the given addresses that the kernel forwards without a proxy.
 func (h *HostDrain) countKernelFlows(served *model.Model, figures map[forward.Key]forward.Figures, to map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
 		f := figures[forward.KeyOf(s)]

@@ -19,7 +19,9 @@ import (
 	"headgate/internal/tick"
 )
 
-// This file keeps the record equal on all hosts. Two hosts exchange their whole records, and both keep the newer one.
+// This file replicates the Record among the gateway hosts of a group. The Record holds what commands can change at run time: each
+// Kubernetes cluster's share of the traffic, and which cluster is the home that defines the routes. Two hosts exchange their whole
+// records, and both keep the newer record.
 
 const (
 	recordTopic gossip.Topic = "clusters"
@@ -35,15 +37,15 @@ const (
 
 type request struct {
 	Record Record `json:"record"`
-	// Proposal means that the record is not decided yet. The host only says whether it could serve it.
+	// Proposal marks a dry run. The receiver does not adopt the record, but only reports whether it could serve it.
 	Proposal bool `json:"proposal,omitempty"`
 }
 
 type response struct {
 	Record Record `json:"record"`
-	// Serves is the fingerprint of what the host's proxy serves.
+	// Serves is the fingerprint of the traffic shares that the host's proxy currently uses.
 	Serves string `json:"serves"`
-	// Troubled has each cluster that the host lists, and says whether the host has a problem with it.
+	// Troubled has an entry for each cluster in the host's configuration, which is true if the host has a problem with that cluster.
 	Troubled map[string]bool `json:"troubled,omitempty"`
 }
 
@@ -59,7 +61,8 @@ func (r response) warnings(clusters []config.Cluster) []string {
 	return warnings
 }
 
-// fingerprint is equal for hosts that divide traffic alike. A cluster without traffic does not count, so hosts can add it one by one.
+// fingerprint returns a value that is equal on hosts that divide the traffic in the same way. It ignores clusters without traffic, so
+// that a new cluster can be added to one host at a time.
 func fingerprint(clusters []*snapshot.Cluster) string {
 	inUse := slices.DeleteFunc(slices.Clone(clusters), func(c *snapshot.Cluster) bool { return !c.InUse() && !c.Home })
 	switch len(inUse) {
@@ -149,7 +152,7 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	}
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
-	// A host that lists no clusters serves only the home of its file.
+	// A host without a list of clusters reports "". It serves a single cluster, which is taken to be the configured home.
 	serves := cmp.Or(result.Response.Serves, Record{}.HomeAmong(clusters))
 	if serves != m.wantedFingerprint() {
 		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations",
@@ -176,8 +179,9 @@ func (m *Manager) followGroup(ctx context.Context) error {
 	}
 }
 
-// Update changes the record on all hosts of the group. change gets a copy of the newest record, and can refuse with an error. Update
-// returns when all hosts serve the result, or after applyTimeout. Only this host's failure to do so is an error; Overview names the others.
+// Update changes the record on all hosts of the group. change edits a copy of the newest record, and can abort with an error. Update
+// returns when all hosts serve the result, or after applyTimeout. A timeout is an error only if this host does not serve the result;
+// Overview shows which other hosts lag behind.
 func (m *Manager) Update(ctx context.Context, change func(*Record) error) error {
 	m.commands.Lock()
 	defer m.commands.Unlock()

@@ -9,8 +9,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file finds kubeconfigs that work, but lead to the wrong cluster. That happens easily: `headgate bootstrap` uses whichever context
-// kubectl has.
+// This file detects kubeconfigs that work, but point to the wrong Kubernetes cluster. That happens easily, because `headgate
+// bootstrap` uses kubectl's current context. A member is one of the configured clusters, and the home is the cluster that defines the
+// routes.
 
 // ownerOf returns the name of the cluster whose kubeconfig has this absolute path, or "".
 func (s *state) ownerOf(kubeconfig string) string {
@@ -22,11 +23,11 @@ func (s *state) ownerOf(kubeconfig string) string {
 	return ""
 }
 
-// digestOfServer keeps a password in the URL out of the stored copy.
+// digestOfServer hashes the URL of an API server. Only the hash is stored on disk, because the URL may contain a password.
 func digestOfServer(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(url))) }
 
-// VetKubeconfig refuses a cluster's kubeconfig that has changed to the API server of another listed cluster. For the home, that would
-// replace all routes and checks without the comparison of `headgate clusters home`.
+// VetKubeconfig returns an error if a cluster's kubeconfig has changed to point to the API server of another configured cluster. For
+// the home, that would replace all routes and access rules, without the safety checks of `headgate clusters home`.
 func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
@@ -43,8 +44,8 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	return nil
 }
 
-// duplicateOf names the home or the earlier cluster to which a member's kubeconfig leads by mistake, or returns "". Such a member would
-// pass every test, and its traffic would end when the "old" cluster is deleted.
+// duplicateOf reports whether a member is really the home, or a cluster that was added before it. It returns that cluster's name, or
+// "". Such a member looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
 func (s *state) duplicateOf(one *member, home string, ofHome *snapshot.Snapshot) string {
 	objects := one.endpoints.Load().Objects
 	if sameCluster(objects, ofHome) {
@@ -61,7 +62,8 @@ func (s *state) duplicateOf(one *member, home string, ofHome *snapshot.Snapshot)
 	return ""
 }
 
-// sameCluster also compares addresses, because a cluster that was restored from another one's etcd has the same UIDs.
+// sameCluster reports whether two snapshots come from the same cluster, by the UID of the first Node or Service. For a Node, it also
+// compares the addresses, because a cluster that was restored from another cluster's etcd has the same UIDs.
 func sameCluster(a, b *snapshot.Snapshot) bool {
 	if len(a.Nodes) > 0 && len(b.Nodes) > 0 {
 		return a.Nodes[0].UID == b.Nodes[0].UID && slices.Equal(a.Nodes[0].InternalIPs, b.Nodes[0].InternalIPs)

@@ -11,14 +11,18 @@ import (
 	"headgate/internal/retry"
 )
 
+// The daemon builds the proxy's configuration from a snapshot of the objects in one Kubernetes cluster, the home. This file adds the
+// endpoints and the traffic shares of the other configured clusters to that snapshot.
+
 const (
-	// startDelay is the longest time for which a slow cluster or a silent group delays the daemon's first sync run.
+	// startDelay is how long the daemon's first build waits at most for slow clusters and for the other gateway hosts.
 	startDelay = 3 * time.Second
-	// pollInterval is the pause between two looks at something that is about to happen.
+	// pollInterval is how often await checks its condition.
 	pollInterval = 50 * time.Millisecond
 )
 
-// Over adds the clusters to the home's objects. It implements layers.Layer.
+// Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. A cluster whose
+// kubeconfig mistakenly points to another configured cluster gets no endpoints.
 func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s := m.state.Load()
 	if len(s.clusters) == 0 {
@@ -40,13 +44,13 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return &out, !m.starting.Load()
 }
 
-// Track implements layers.Tracker.
+// Track implements layers.Tracker. It records which cluster the daemon is using as the home.
 func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	before := m.Home()
 	home := m.state.Load().homeOf(base)
 	m.homeInUse.Store(&home)
 	if home != before {
-		m.Notify() // the member of the previous home may have changed just now, without announcing it
+		m.Notify() // rebuild, because the watcher of the previous home did not signal changes while it was the home
 	}
 }
 
@@ -64,8 +68,8 @@ func (s *state) homeOf(base *snapshot.Snapshot) string {
 	return cmp.Or(s.ownerOf(base.Kubeconfig), s.record.HomeAmong(s.clusters))
 }
 
-// awaitFirstReading holds the first sync run back for a moment. The proxy may have newer endpoints than the stored copies, and the group
-// may have shifted traffic while this host was down.
+// awaitFirstReading delays the first build until all clusters have been read and the shares are synced with the other hosts. Otherwise
+// the build could use outdated endpoints from disk, or miss a shift of traffic that happened while this host was down.
 func (m *Manager) awaitFirstReading(ctx context.Context) {
 	if !m.starting.Load() {
 		return

@@ -18,6 +18,7 @@ import (
 	"headgate/config"
 )
 
+// These are the addresses of the fake recursive resolver and of the two fake name servers.
 const (
 	resolver  = "192.0.2.53"
 	primary   = "192.0.2.1"
@@ -25,7 +26,8 @@ const (
 	never     = 1000 * time.Hour
 )
 
-// fakeDNS is a resolver, the two name servers of every zone, and the provider that changes them.
+// fakeDNS simulates DNS for ACME's DNS-01 challenge. It acts as the resolver, as the two name servers of every zone, and as the
+// Provider that adds TXT records. Every name with two labels, such as example.com, is a zone.
 type fakeDNS struct {
 	// aliases has the CNAME records, whose names may be wildcards.
 	aliases map[string]string
@@ -80,6 +82,7 @@ func (f *fakeDNS) exchange(_ context.Context, question *dns.Msg, server netip.Ad
 	return answer, nil
 }
 
+// recordsFor returns the records that the server at address has for a question, in zone file syntax without the name.
 func (f *fakeDNS) answers(q dns.Question, address string) (texts []string, responds bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,6 +110,7 @@ func (f *fakeDNS) answers(q dns.Question, address string) (texts []string, respo
 	return texts, true
 }
 
+// aliasOf returns a name's CNAME target, or "". Wildcards apply only to names with a leading underscore; other names count as existing.
 func (f *fakeDNS) aliasOf(name string) string {
 	if target := f.aliases[name]; target != "" || !strings.HasPrefix(name, "_") {
 		return target
@@ -134,6 +138,7 @@ func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 
 var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "shop.example.com"}, KeyAuthorization: "token.thumbprint"}
 
+// The Solver waits for the TXT record to reach the name servers. If it does not arrive in time, the order continues with a warning.
 func TestTheWaitOnlyAdvises(t *testing.T) {
 	const always = 1 << 30
 	type delays = map[string]time.Duration
@@ -180,7 +185,7 @@ func TestTheWaitOnlyAdvises(t *testing.T) {
 				}
 				doubt := solver.Doubt()
 				if (doubt == "") != (c.doubt == "") || !strings.Contains(doubt, c.doubt) || !strings.Contains(log.String(), c.doubt) {
-					t.Errorf("the doubt is %q, want %q; log: %s", doubt, c.doubt, log)
+					t.Errorf("the warning is %q, want %q; log: %s", doubt, c.doubt, log)
 				}
 			})
 		})
@@ -192,7 +197,7 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 	type aliases = map[string]string
 	for name, c := range map[string]struct {
 		aliases        aliases
-		writable, want string
+		writable, want string // the zone that the provider may change (default example.com.), and the expected record name
 	}{
 		"no CNAME":                     {want: own},
 		"a delegation":                 {aliases{own: "shop.acme.test."}, "acme.test.", "shop.acme.test."},

@@ -23,6 +23,8 @@ func write(t *testing.T, text string) string {
 	return path
 }
 
+// The hook is a program that changes TXT records. It must get the documented arguments and the proxy variables, but no other variables
+// such as KUBE_TOKEN. This script fails for "cleanup", and its output must not appear in the error.
 func TestHook(t *testing.T) {
 	t.Setenv("KUBE_TOKEN", "secret")
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:3128")
@@ -42,7 +44,8 @@ echo credential
 	}
 }
 
-// fakeCloudflare stands in for the API, which no test can reach.
+// fakeCloudflare is an HTTP transport that imitates Cloudflare's API. It records an addition as "add true" if the request has the
+// expected name and value, and a removal as "DELETE <id>".
 type fakeCloudflare struct{ changes []string }
 
 func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -67,6 +70,7 @@ func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestCloudflare(t *testing.T) {
 	api := new(fakeCloudflare)
+	// a byte order mark and CRLF must be ignored
 	provider := cloudflareAPI{tokenFile: write(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
 	added, removed := provider.Add(t.Context(), record), provider.Remove(t.Context(), record)
 	if added != nil || removed != nil || !slices.Equal(api.changes, []string{"add true", "DELETE r1"}) {
@@ -74,6 +78,6 @@ func TestCloudflare(t *testing.T) {
 	}
 	provider.tokenFile = write(t, "CF_API_TOKEN = token\n")
 	if err := provider.Add(t.Context(), record); err == nil || strings.Contains(err.Error(), "CF_API") {
-		t.Errorf("a file with more than the token: %v", err)
+		t.Errorf("want an error that does not quote the malformed file, got: %v", err)
 	}
 }

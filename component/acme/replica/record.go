@@ -1,5 +1,6 @@
-// Package replica holds this host's copy of what the edge hosts know about ACME: accounts, certificates, and orders that are under way or
-// have failed. Copies are merged in any order and give the same result (docs/design/0040-acme.md). Package acme decides what to order.
+// Package replica stores this host's copy of the ACME data that all gateway hosts share: accounts, certificates, and the state of
+// orders. Merging copies gives the same result in any order, so the hosts converge without coordination (see
+// docs/design/0040-acme.md). Package acme decides what to order.
 package replica
 
 import (
@@ -16,9 +17,10 @@ import (
 	"headgate/gateway/filter"
 )
 
-// Record is never changed once a Store has it. Its two parts are merged separately, so that no failed order replaces a certificate.
+// Record holds the ACME data of one host name, or one account. It is immutable once a Store has it. Issued and State are merged
+// separately, so that a failed order on one host cannot overwrite a certificate from another host.
 type Record struct {
-	// Name is a host name, or for an account "account " and the URL of its CA.
+	// Name is a host name. For an account, it is "account " followed by the URL of the CA.
 	Name   string `json:"name"`
 	Issued Issued `json:"issued,omitzero"`
 	State  State  `json:"state,omitzero"`
@@ -27,11 +29,12 @@ type Record struct {
 	digest string
 }
 
-// Issued is a key, and unless it is that of an account, its certificate.
+// Issued is a certificate with its private key. For an account, it has only the key.
 type Issued struct {
-	// Number grows with each certificate of the name. It is at least the Unix time of the order, because a host may have lost its count.
+	// Number increases with each certificate of the name, and the highest number wins a merge. It is at least the Unix time of the order,
+	// so that it still increases if a host has lost the previous record.
 	Number int64 `json:"number"`
-	// By is the host that has ordered it, and CA the URL of the directory.
+	// By is the gateway host that ordered the certificate, and CA is the URL of the ACME directory.
 	By string `json:"by"`
 	CA string `json:"ca"`
 	// Chain and Key are in PEM.
@@ -42,46 +45,48 @@ type Issued struct {
 // Imported is Issued.CA of a certificate that another program has ordered. Issued.By is then the host that has imported it.
 const Imported = "an import"
 
-// Key is not printed.
+// Key is a private key. It prints as "[redacted]", so that it cannot leak into logs.
 type Key []byte
 
 func (Key) String() string   { return "[redacted]" }
 func (Key) GoString() string { return "[redacted]" }
 
-// State is what happens to a name. Its times are those of the CA's clock.
+// State tracks the orders and the renewal of a name. All times are by the CA's clock.
 type State struct {
-	// After, Version and Writer order the states of a name. After is the number of the certificate that the writer had, so a
-	// certificate ends the orders and failures of all hosts that lacked it.
+	// After, Version and Writer decide, in this sequence, which of two states wins a merge. After is the Number of the certificate that
+	// the writing host had. So a new certificate discards the orders and failures of hosts that did not know it yet.
 	After   int64  `json:"after,omitempty"`
 	Version int    `json:"version"`
 	Writer  string `json:"writer"`
-	// Namespace has asked for the last order, which began at Started.
+	// Namespace is the Kubernetes namespace that requested the last order, which began at Started.
 	Namespace string    `json:"namespace,omitempty"`
 	Started   time.Time `json:"started,omitzero"`
-	// Renewal is set if the name had a certificate then.
+	// Renewal is set if the name already had a certificate when that order began.
 	Renewal bool `json:"renewal,omitempty"`
-	// Ordering is the host whose order is under way, and Challenge what all hosts have to answer for it.
+	// Ordering is the host whose order is in progress, and acts as a lock. Every host must be able to respond to its Challenge.
 	Ordering  string    `json:"ordering,omitempty"`
 	Challenge Challenge `json:"challenge,omitzero"`
-	// RenewAt holds for the certificate with the number Of.
+	// RenewAt is the planned time of renewal. It applies only while the certificate's Number equals RenewFor.
 	RenewAt time.Time `json:"renewAt,omitzero"`
 	Of      int64     `json:"of,omitempty"`
-	// Forced keeps the CA from postponing RenewAt.
+	// Forced is set if the administrator requested the renewal. The CA's suggested time then does not override RenewAt.
 	Forced bool `json:"forced,omitempty"`
-	// Failure says why the last orders failed, and Failures how many. They were sent to FailedAt, a CA.
+	// Failure is the error of the last order, and Failures counts the consecutive failures. FailedCA is the URL of the CA at which they
+	// happened, and RetryAt is the end of the backoff.
 	Failure  string    `json:"failure,omitempty"`
 	Failures int       `json:"failures,omitempty"`
 	FailedAt string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
-	// Release 0.3 drops the fields below. Keep new fields at the end: the shorter copy then wins in compareStates, on all hosts alike.
+	// Release 0.3 drops the fields below when it replicates a record. Add new fields at the end. The stripped copy then wins the final
+	// byte comparison in compareStates on every host, so that old and new hosts still converge.
 
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`
 	FailedWith  Circumstances `json:"failedWith,omitzero"`
 	// EarliestRetry is when the CA's limits allow another order. A change of the circumstances brings RetryAt forward to this time.
 	EarliestRetry time.Time `json:"earliestRetry,omitzero"`
-	// ValidationsFullAt is when the CA's allowance of failed validations for this name is complete again.
+	// ValidationsFullAt is when the CA's token bucket for failed validations of this name will be full again.
 	ValidationsFullAt time.Time `json:"validationsFullAt,omitzero"`
 	// FirstIssued is when the name got a certificate that the CA counts as new, and not as a renewal.
 	FirstIssued time.Time `json:"firstIssued,omitzero"`
@@ -98,29 +103,30 @@ type Circumstances struct {
 	CABusy bool `json:"caBusy,omitempty"`
 }
 
-// Challenge is one of the types http-01 and tls-alpn-01.
+// Challenge is an http-01 or tls-alpn-01 challenge.
 type Challenge struct {
 	Type             string `json:"type"`
 	Token            string `json:"token"`
 	KeyAuthorization string `json:"keyAuthorization"`
 }
 
-// Leaf is nil without a certificate.
+// Leaf returns the parsed certificate, or nil if the record has none.
 func (r *Record) Leaf() *x509.Certificate { return r.leaf }
 
-// Digest differs between records that differ.
+// Digest returns a hash of the whole record.
 func (r *Record) Digest() string { return r.digest }
 
-// FileName is the same for all versions of a record. It is a valid name for a Secret.
+// FileName returns the name of the file or Kubernetes Secret that stores the record with the given name.
 func FileName(name string) string { return "acme-" + filter.Hash([]byte(name)) }
 
-// Encode writes what Parse reads.
+// Encode returns the record as JSON.
 func (r *Record) Encode() []byte {
-	text, _ := json.Marshal(r) // it has no type that could fail
+	text, _ := json.Marshal(r) // cannot fail for this type
 	return text
 }
 
-// Parse refuses a certificate that could not be served. The error holds no byte of the text.
+// Parse is the inverse of Encode. It rejects a certificate that could not be served. It hides JSON errors, because they could quote
+// the private key.
 func Parse(text []byte) (*Record, error) {
 	r := new(Record)
 	if json.Unmarshal(text, r) != nil || r.Name == "" {
@@ -129,6 +135,7 @@ func Parse(text []byte) (*Record, error) {
 	return r, r.seal()
 }
 
+// finalize computes the digest, and parses and validates the certificate.
 func (r *Record) seal() error {
 	r.digest = filter.Hash(r.Encode())
 	if r.leaf != nil || len(r.Issued.Chain) == 0 {
@@ -145,7 +152,7 @@ func (r *Record) seal() error {
 	return nil
 }
 
-// merge returns ours itself if theirs has nothing newer.
+// merge combines the newer Issued with the newer State. It returns the pointer ours if nothing changes.
 func merge(ours, theirs *Record) *Record {
 	if ours == nil {
 		return theirs
@@ -169,7 +176,7 @@ func compareStates(a, b State) int {
 		bytes.Compare((&Record{State: a}).Encode(), (&Record{State: b}).Encode()))
 }
 
-// compareIssued prefers the later certificate. The key only makes the choice the same on all hosts.
+// compareIssued ranks the later certificate higher. The key is only a tie-breaker, so that all hosts make the same choice.
 func compareIssued(a, b *Record) int {
 	return cmp.Or(cmp.Compare(a.Issued.Number, b.Issued.Number), bytes.Compare(a.Issued.Key, b.Issued.Key))
 }

@@ -22,6 +22,7 @@ func open(t *testing.T, dir, host string) *Store {
 	return s
 }
 
+// editRecord changes the ACME record of the host name a.test.
 func edit(t *testing.T, s *Store, change func(*Record)) *Record {
 	t.Helper()
 	r, err := s.Edit("a.test", func(r *Record) error {
@@ -34,7 +35,8 @@ func edit(t *testing.T, s *Store, change func(*Record)) *Record {
 	return r
 }
 
-// Hosts edit and exchange records in any order. They must end with the same one, and that has the last key that was issued.
+// Three hosts randomly edit and merge their copies of a record. After merging all copies in any order, they must have the same record,
+// and it must hold the most recently issued key.
 func TestCopiesConverge(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -49,7 +51,8 @@ func TestCopiesConverge(t *testing.T) {
 			if copies[i] != nil {
 				next = *copies[i]
 			}
-			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step} // hosts may have one name
+			// a random writer also covers hosts with the same name
+			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step}
 			if random.IntN(3) == 0 {
 				last++
 				next.Issued = Issued{Number: last, Key: Key(fmt.Sprint(last))}
@@ -75,6 +78,7 @@ func TestStore(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, "a")
 	written := edit(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
+	// Printing a record must not reveal the key, either as text or as bytes (115 is the letter s).
 	if shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued); strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
 		t.Errorf("the key is shown: %s", shown)
 	}
@@ -82,8 +86,9 @@ func TestStore(t *testing.T) {
 		r.Issued = Issued{Number: 2, Chain: []byte("no certificate")}
 		return nil
 	}); err == nil {
-		t.Error("a certificate that cannot be served was taken")
+		t.Error("a certificate that cannot be served was accepted")
 	}
+	// After a restart, a damaged file is set aside, and the other record is loaded.
 	if err := os.WriteFile(s.path("b.test"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +97,8 @@ func TestStore(t *testing.T) {
 		t.Errorf("after a restart: %+v, %v", s.All(), err)
 	}
 
-	err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) // even root cannot write there now
+	// replace the folder with a file, so that even root cannot write
+	err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600))
 	if edit(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
 		t.Errorf("a record that cannot be written is not kept and reported: %v", err)
 	}
@@ -114,11 +120,12 @@ func TestADiskThatCannotBeWrittenStopsNothing(t *testing.T) {
 	s := open(t, filepath.Join(blocked, "acme"), "a")
 	edit(t, s, func(r *Record) { r.State.Failures = 1 })
 	if first, second := s.Save(), s.Save(); first == nil || first.Error() != second.Error() {
-		t.Errorf("it is not reported, or not with one text: %v, and then %v", first, second)
+		t.Errorf("want the same error twice, got %v, and then %v", first, second)
 	}
 }
 
-// In a partition, the side without the VIP fails again and again while the other one gets the certificate.
+// During a network partition, host a gets a certificate while the orders of host b keep failing. After the merge, the certificate must
+// cancel those failures, although b has the higher version.
 func TestFailuresEndWithACertificate(t *testing.T) {
 	a, b := open(t, t.TempDir(), "a"), open(t, t.TempDir(), "b")
 	edit(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })

@@ -15,15 +15,16 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Store keeps each record in a file. It is safe for concurrent use.
+// Store holds this host's ACME records in memory, and saves each record in a file. A record has the certificate and the order state of
+// one host name, and is replicated between the gateway hosts. Store is safe for concurrent use.
 type Store struct {
 	dir, host string
-	// changed is called after each change, without a lock. It must not block.
+	// changed is called after each change. It must not block or modify the Store.
 	changed func()
 
-	writing sync.Mutex // orders all changes, and guards unsaved and expired
-	unsaved map[string]bool
-	expired func(*Record) bool
+	writing sync.Mutex         // serializes all changes, and guards unsaved and expired
+	unsaved map[string]bool    // the names of the records whose file could not be written
+	expired func(*Record) bool // the predicate from the last call of Expire
 
 	mu      sync.Mutex // guards records, so that readers do not wait for the disk
 	records []*Record  // sorted, and replaced as a whole
@@ -34,8 +35,8 @@ func New(dir, host string, changed func()) *Store {
 	return &Store{dir: dir, host: host, changed: changed, unsaved: map[string]bool{}}
 }
 
-// Load merges the files of the folder into the Store. A damaged file is set aside; its record comes back from another host or is ordered
-// again. Load also works on a read-only disk.
+// Load merges the files of the folder into the Store. A damaged file is renamed and skipped; its record is later fetched from another
+// host, or its certificate is ordered again. Load also works on a read-only disk.
 func (s *Store) Load(log *slog.Logger) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -61,7 +62,7 @@ func (s *Store) Load(log *slog.Logger) error {
 	return nil
 }
 
-// Read returns the records of a Store that another process has, sorted by name. It changes nothing.
+// Read returns the records in a folder, sorted by name. It changes nothing, so it is safe while another process uses the folder.
 func Read(dir string) ([]*Record, error) {
 	return readAll(dir, func(path string) (*Record, error) { return statefile.Read(path, Parse) })
 }
@@ -85,7 +86,7 @@ func readAll(dir string, read func(path string) (*Record, error)) (records []*Re
 	return records, nil
 }
 
-// write leaves the name of the temporary file out of its error, which would differ with each attempt.
+// write saves a record. It returns a bare errno if there is one, because the full error names a temporary file and would differ each time.
 func (s *Store) write(r *Record) error {
 	err := os.MkdirAll(s.dir, 0o700)
 	if err == nil {
@@ -99,7 +100,7 @@ func (s *Store) write(r *Record) error {
 
 func (s *Store) path(name string) string { return filepath.Join(s.dir, FileName(name)+".json") }
 
-// Get returns an empty record if there is none.
+// Get returns the record with the given name, or an empty record if there is none.
 func (s *Store) Get(name string) *Record {
 	if r := s.known(name); r != nil {
 		return r
@@ -107,7 +108,7 @@ func (s *Store) Get(name string) *Record {
 	return &Record{Name: name}
 }
 
-// All is sorted by name. The caller must not change it.
+// All returns the records, sorted by name. The caller must not modify the slice.
 func (s *Store) All() []*Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,7 +119,7 @@ func find(records []*Record, name string) (int, bool) {
 	return slices.BinarySearchFunc(records, name, func(r *Record, name string) int { return strings.Compare(r.Name, name) })
 }
 
-// known is nil if there is no record.
+// lookup returns the record with the given name, or nil.
 func (s *Store) known(name string) *Record {
 	all := s.All()
 	if at, found := find(all, name); found {
@@ -127,7 +128,7 @@ func (s *Store) known(name string) *Record {
 	return nil
 }
 
-// Merge takes in the copy of another host, and returns the result.
+// Merge merges another host's copy of a record into the Store, and returns the result. It does not add a record that has expired.
 func (s *Store) Merge(theirs *Record) *Record {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -139,7 +140,7 @@ func (s *Store) Merge(theirs *Record) *Record {
 	return merged
 }
 
-// Edit makes the next version of a record, unless change returns an error.
+// Edit applies change to a copy of the record, and stores the copy as the next version. If change fails, nothing is stored.
 func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -161,7 +162,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	return &next, nil
 }
 
-// put serves a record even if it cannot be saved.
+// put stores a record in memory and on disk. If the write fails, the record is still used, and Save retries the write.
 func (s *Store) put(r *Record) {
 	err := s.write(r)
 	if delete(s.unsaved, r.Name); err != nil {
@@ -183,7 +184,7 @@ func (s *Store) replace(records []*Record) {
 	s.changed()
 }
 
-// Save writes again what could not be written, and returns an error while that fails.
+// Save retries the writes that have failed, and returns an error if one fails again.
 func (s *Store) Save() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -196,7 +197,8 @@ func (s *Store) Save() error {
 	return nil
 }
 
-// Expire removes the records for which expired holds, and from now on takes no such record from others.
+// Expire removes the records for which expired returns true. From then on, Merge does not add such records either, so that other hosts
+// cannot bring them back.
 func (s *Store) Expire(expired func(*Record) bool) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()

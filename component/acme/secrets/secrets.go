@@ -1,5 +1,5 @@
-// Package secrets stores a copy of the ACME accounts and certificates in the Secrets of one namespace, for package acme. It touches only
-// Secrets of its own type.
+// Package secrets stores a copy of the ACME accounts and certificates in the Kubernetes Secrets of one namespace. Each record of a
+// replica.Store becomes one Secret. The package never touches Secrets of another type.
 package secrets
 
 import (
@@ -24,33 +24,33 @@ import (
 const (
 	secretType     = "headgate.io/acme"
 	dataKey        = "record.json"
-	nameAnnotation = "headgate.io/name" // for people
+	nameAnnotation = "headgate.io/name" // shows a human reader which host name the Secret is for
 	callTimeout    = 10 * time.Second
 	retryPause     = 2 * time.Second
 	maxConflicts   = 5
 )
 
-// Client returns nil until there is a connection.
+// Client returns the current Kubernetes client, or nil until the daemon has connected.
 type Client func() kubernetes.Interface
 
-// Cluster is safe for concurrent use.
+// Cluster syncs a replica.Store with the Secrets. It is safe for concurrent use.
 type Cluster struct {
 	namespace string
 	client    Client
 
-	mu     sync.Mutex                // guards the rest
-	known  map[string]*corev1.Secret // by their names; without data
-	digest map[string]string
+	mu     sync.Mutex                // guards the fields below
+	known  map[string]*corev1.Secret // the metadata of each Secret, by name
+	digest map[string]string         // the digest of the record in each Secret; "" if it cannot be parsed
 	listed bool
 	err    error
 }
 
-// New starts nothing.
+// New creates a Cluster. Call Follow to start reading the Secrets.
 func New(namespace string, client Client) *Cluster {
 	return &Cluster{namespace: namespace, client: client}
 }
 
-// Condition reports whether the Secrets have been read since the start, and why they cannot be read now.
+// Condition reports whether the Secrets have been listed at least once, and returns the current read error, if any.
 func (c *Cluster) Condition() (listed bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +77,7 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 	for {
 		pause := retryPause
 		if c.client() == nil {
-			pause /= 20 // the source is starting, or reports why it has no client
+			pause /= 20 // poll quickly while the daemon connects; it reports connection errors itself
 		} else if err := c.followClient(ctx, store, changed); err != nil && ctx.Err() == nil {
 			c.mu.Lock()
 			c.err = c.explain("read", err)
@@ -92,8 +92,8 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 	}
 }
 
-// followClient is listAndWatch until the daemon gets another client. That client may belong to a new home cluster, which has none of
-// the Secrets yet.
+// followClient runs listAndWatch until the daemon switches to another client. That client may belong to a different cluster, which has
+// none of the Secrets yet.
 func (c *Cluster) followClient(ctx context.Context, store *replica.Store, changed func()) error {
 	client := c.client()
 	ctx, cancel := context.WithCancel(ctx)
@@ -146,7 +146,7 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 		secret, is := event.Object.(*corev1.Secret)
 		switch {
 		case !is:
-			return nil // the version is too old
+			return nil // an error event, usually an expired resource version; the caller lists again
 		case event.Type == watch.Deleted:
 			c.mu.Lock()
 			delete(c.known, secret.Name)
@@ -160,7 +160,8 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	return nil
 }
 
-// take notes a Secret that cannot be parsed, too, so that it is overwritten.
+// mergeSecret merges the record in a Secret into the store. It also remembers a Secret that cannot be parsed, so that Write can
+// overwrite it.
 func (c *Cluster) take(secret *corev1.Secret, store *replica.Store) {
 	digest := ""
 	if r, err := replica.Parse(secret.Data[dataKey]); err == nil && replica.FileName(r.Name) == secret.Name {
@@ -173,7 +174,7 @@ func (c *Cluster) take(secret *corev1.Secret, store *replica.Store) {
 	c.digest[secret.Name] = digest
 }
 
-// Write brings the Secret of a name up to date. What others have written meanwhile is merged into the store first.
+// Write updates the Secret for the record with the given name. On a conflict, it merges the other writer's version and tries again.
 func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) error {
 	api, err := c.api()
 	if err != nil {
@@ -229,7 +230,7 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 	return err
 }
 
-// Align writes the records that differ, and deletes the Secrets of those that the store has dropped.
+// Reconcile writes each record that differs from its Secret, and deletes the Secrets whose record the store has dropped.
 func (c *Cluster) Align(ctx context.Context, store *replica.Store) error {
 	api, err := c.api()
 	if err != nil {
@@ -237,7 +238,8 @@ func (c *Cluster) Align(ctx context.Context, store *replica.Store) error {
 	}
 	c.mu.Lock()
 	left := maps.Clone(c.known)
-	maps.DeleteFunc(left, func(name string, _ *corev1.Secret) bool { return c.digest[name] == "" }) // maybe of a later release
+	// Keep Secrets that cannot be parsed, because a newer release may have written them.
+	maps.DeleteFunc(left, func(name string, _ *corev1.Secret) bool { return c.digest[name] == "" })
 	c.mu.Unlock()
 	for _, r := range store.All() {
 		delete(left, replica.FileName(r.Name))

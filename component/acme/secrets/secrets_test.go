@@ -16,7 +16,7 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// emptyCluster is an API server without Secrets, whose watches never end by themselves. began receives when one is opened.
+// emptyCluster starts a fake API server without Secrets, whose watches stay open. watchStarted is signalled when a client opens a watch.
 func emptyCluster(t *testing.T) (client *kubernetes.Clientset, began chan struct{}) {
 	t.Helper()
 	began = make(chan struct{}, 1)
@@ -34,6 +34,8 @@ func emptyCluster(t *testing.T) (client *kubernetes.Clientset, began chan struct
 	return kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}), began
 }
 
+// ACME's Secrets are stored in the "home" cluster, which is the gateway's main cluster. When the administrator makes another cluster
+// the home, the watch must move there without reporting an error.
 func TestWatchMovesToTheNewHome(t *testing.T) {
 	blue, ofBlue := emptyCluster(t)
 	green, ofGreen := emptyCluster(t)
