@@ -24,11 +24,12 @@ func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
 	}
 }
 
+// Each host publishes a line of metadata by gossip. The word "hook" in it means that the host has a command that moves floating IPs.
 func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
 	for meta, lacksHook := range map[string]bool{
 		"vip=7947 policies 192.0.2.1":      true, // as release 0.3 writes it
 		"vip=7947 policies hook 192.0.2.1": false,
-		"":                                 false, // not known yet, so a drain must wait
+		"":                                 false, // unknown metadata: a drain must assume a hook and wait for it
 	} {
 		if got := memberOf(gossip.Member{Meta: []byte(meta)}, 7947).lacksHook; got != lacksHook {
 			t.Errorf("%q: lacksHook is %t", meta, got)

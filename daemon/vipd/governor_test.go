@@ -10,10 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestGovernor: a real-time process that computes without a rest is demoted, and all its threads are real-time again when it is done.
+// TestGovernor checks that the governor takes real-time priority away from a process that uses the CPU without pause, and restores it
+// for all threads once the process is idle.
 func TestGovernor(t *testing.T) {
 	if os.Getenv("HEADGATE_TEST_GOVERNED") == "" {
-		// In a process of its own, because the scheduler is that of all threads.
+		// Run the test in a child process, because it changes the scheduling policy of all threads.
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestGovernor$", "-test.v", "-test.timeout=2m")
 		cmd.Env = append(os.Environ(), "HEADGATE_TEST_GOVERNED=1", "GOMAXPROCS=2")
 		out, err := cmd.CombinedOutput()
@@ -37,13 +38,13 @@ func TestGovernor(t *testing.T) {
 	})
 	demoted := func() bool { return len(threadsUnder(&unix.SchedAttr{Policy: unix.SCHED_BATCH})) > 0 }
 	for range 3 {
-		for !demoted() {
+		for !demoted() { // this busy loop is the CPU load
 			if _, used := processClock(); used > 5*time.Second {
 				t.Fatalf("still real-time after %s of CPU time", used)
 			}
 		}
 		for demoted() {
-			time.Sleep(demotion) // idle, so that it is not demoted again
+			time.Sleep(demotion) // stay idle, so that the process is not demoted again
 		}
 	}
 }

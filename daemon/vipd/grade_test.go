@@ -12,14 +12,16 @@ import (
 	"headgate/vip/grade"
 )
 
-// daemonPhase is what the daemon reports for a while, and the grade that the speaker must have at the end of that time.
+// daemonPhase is a period in which the fake daemon behaves in one way.
 type daemonPhase struct {
-	facts  []grade.Fact
-	absent bool
+	facts  []grade.Fact // the problems that the daemon reports
+	absent bool         // the daemon refuses connections
 	lasts  time.Duration
-	want   grade.Grade
+	want   grade.Grade // the host's grade at the end of the phase
 }
 
+// A host's grade is its health level in the election of VIP owners. The grade must stay Current during a quick restart of the daemon,
+// and be Stale if the daemon stays down or cannot sync with Kubernetes.
 func TestGradeFollowsTheDaemon(t *testing.T) {
 	starting := []grade.Fact{grade.Starting}
 	current := daemonPhase{lasts: 2 * time.Second, want: grade.Current}
@@ -42,6 +44,7 @@ func TestGradeFollowsTheDaemon(t *testing.T) {
 	}
 }
 
+// runPhases runs a grader against a fake daemon, and checks the grade after each phase. It must be called inside synctest.Test.
 func followPhases(t *testing.T, phases []daemonPhase) {
 	var phase atomic.Pointer[daemonPhase]
 	var got atomic.Value
@@ -49,8 +52,9 @@ func followPhases(t *testing.T, phases []daemonPhase) {
 	got.Store(firstGrade())
 	g := &grader{report: admin.GradeReport{Assessment: firstGrade()}}
 	g.set = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
+	// Imitate the daemon's long poll, which returns when the report changes or GradeWait has passed.
 	g.await = func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
-		for until := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // the clock of synctest
+		for until := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // fake time
 			now := phase.Load()
 			if now.absent {
 				return admin.GradeReport{}, errors.New("connection refused")
@@ -69,7 +73,7 @@ func followPhases(t *testing.T, phases []daemonPhase) {
 	go func() { ended <- g.run(ctx) }()
 	for i := range phases {
 		phase.Store(&phases[i])
-		time.Sleep(phases[i].lasts) // the clock of synctest
+		time.Sleep(phases[i].lasts) // fake time
 		if a, _ := got.Load().(grade.Assessment); a.Grade != phases[i].want {
 			t.Errorf("after phase %d the host is %s, want %s", i, a, phases[i].want)
 		}

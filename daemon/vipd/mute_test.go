@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestSilence: an interface that loses its address for a moment keeps its VIPs; one that never had any gets none.
+// An interface is "mute" while it has no host address. If it loses its address, it keeps its VIPs for a grace period. An interface
+// that never had an address gets no grace period.
 func TestSilence(t *testing.T) {
 	start := time.Now()
 	var s silence
@@ -13,18 +14,18 @@ func TestSilence(t *testing.T) {
 		after         time.Duration
 		mute, passing bool
 	}{
-		{0, true, false}, // at the start
+		{0, true, false}, // no address from the start
 		{time.Second, false, false},
-		{time.Hour, true, true}, // however long ago the last look was
+		{time.Hour, true, true}, // the period starts now, however long ago the last check was
 		{time.Hour + time.Second, true, true},
 		{time.Hour + time.Second, false, false},
 		{2 * time.Hour, true, true},
-		{2*time.Hour + muteGrace, true, false},
+		{2*time.Hour + muteGrace, true, false}, // the period has expired
 		{2*time.Hour + 2*muteGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
 		if s = s.next(look.mute, start.Add(look.after)); s.passing != look.passing {
-			t.Errorf("after %s: passing is %t", look.after, s.passing)
+			t.Errorf("after %s: inGracePeriod is %t", look.after, s.passing)
 		}
 	}
 }

@@ -11,9 +11,10 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// The health check retries when a worker drops the connection, because the other nginx workers may still be serving.
 func TestAWorkerThatCrashesDuringAPollIsNoDeadProxy(t *testing.T) {
 	for name, c := range map[string]struct {
-		failures  []error // of the first requests; later ones succeed
+		failures  []error // the errors of the first requests; later requests succeed
 		wantReady bool
 	}{
 		"before its response":     {[]error{io.EOF}, true},

@@ -12,7 +12,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// fakeWorker answers some questions, and then fails with an error or, without one, hangs.
+// fakeWorker imitates an nginx worker that responds to echoes, the cheap pings that are sent between two polls of nginx's state. After
+// responsesLeft responses it fails with finalErr, or hangs if finalErr is nil.
 type fakeWorker struct {
 	answers   int
 	then      error
@@ -44,7 +45,7 @@ func (w *fakeWorker) Await() error {
 	return io.ErrClosedPipe
 }
 
-// echoing is a check whose ticks follow the clock of synctest.
+// newEchoCheck returns a health check that sends echoes to w. Its ticker uses the fake clock of synctest.
 func echoing(w *fakeWorker) *proxyCheck {
 	p := check(&fakeProxy{state: serving()}, hung)
 	p.luaBuild, p.echo = "build", w.open
@@ -61,12 +62,13 @@ func echoing(w *fakeWorker) *proxyCheck {
 	return p
 }
 
+// An echo session must end whenever the full state has to be polled. Each case checks when that happens.
 func TestWhatEndsTheEchoes(t *testing.T) {
 	for name, c := range map[string]struct {
 		worker  fakeWorker
-		veto    string
+		veto    string // a reason why this host must not serve
 		took    time.Duration
-		overdue bool
+		overdue bool // an echo is unanswered at the end
 		changed bool
 	}{
 		"the state is due":    {worker: fakeWorker{answers: 1000}, took: stateEvery},
@@ -90,6 +92,7 @@ func TestWhatEndsTheEchoes(t *testing.T) {
 	}
 }
 
+// A build of the Lua code that does not support echoes gets no more of them until nginx loads another build.
 func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := echoing(&fakeWorker{then: luapush.ErrNoEcho})
@@ -105,13 +108,14 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	})
 }
 
-// The worker's last echo is at 100 ms. A proxy that hangs then is noticed as soon as with polls alone, and one hung worker is no failure.
+// The worker hangs after its echo at 100 ms. If all workers hang, the check must notice it as quickly as it would with polls alone. If
+// another worker still responds, nginx stays healthy.
 func TestAHungWorker(t *testing.T) {
 	const last = 2 * echoEvery
 	for name, c := range map[string]struct {
-		others time.Duration // how long they need for the state
-		look   condition
-		failed time.Duration // 0: never
+		others time.Duration // the response time of the other workers; -1 means no response
+		look   condition     // hung, or starved of CPU
+		failed time.Duration // 0 means that the check never fails
 	}{
 		"all hang":        {-1, hung, last + checkEvery + 100*time.Millisecond},
 		"all starve":      {-1, starved, last + checkEvery + time.Second},
@@ -146,7 +150,7 @@ func TestAHungWorker(t *testing.T) {
 	}
 }
 
-// A worker that answers late has shown that it lives, so the state gets its whole timeout.
+// An overdue echo shortens the timeout of the next poll. If the echo then arrives, the poll gets its full 100 ms again.
 func TestALateEchoRestoresTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answered atomic.Bool

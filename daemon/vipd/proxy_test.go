@@ -18,11 +18,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// fakeProxy answers after a while, or never.
+// fakeProxy imitates nginx's control socket. It returns state and err after a delay.
 type fakeProxy struct {
 	state luapush.State
 	err   error
-	after time.Duration // < 0: never
+	after time.Duration // negative: never respond
 }
 
 func (f *fakeProxy) ask(ctx context.Context) (luapush.State, error) {
@@ -42,6 +42,8 @@ func serving() luapush.State {
 	return luapush.State{Revision: 7, Workers: []luapush.Worker{{PID: 42}}}
 }
 
+// newTestProxyCheck returns a health check of f with a timeout of 100 ms. When a response is late, the check diagnoses the given
+// cause: the workers are hung, or they are starved of CPU, which extends the timeout to a second.
 func check(f *fakeProxy, look condition) *proxyCheck {
 	return &proxyCheck{
 		log: slog.New(slog.DiscardHandler), state: f.ask, close: func() {}, timeout: 100 * time.Millisecond,
@@ -81,7 +83,7 @@ func TestProxyHealth(t *testing.T) {
 	}
 }
 
-// Only changes are told, and a host that must not serve is not ready.
+// The check runs for four seconds. In second 1 a name conflict forbids the host to serve, and in second 2 nginx hangs.
 func TestProxyRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
@@ -106,7 +108,7 @@ func TestProxyRun(t *testing.T) {
 		go func() {
 			ended <- p.run(ctx, func(h speaker.Health) { told = append(told, fmt.Sprint(h.Ready, " ", h.Reason)) })
 		}()
-		time.Sleep(4 * time.Second) // of the bubble
+		time.Sleep(4 * time.Second) // fake time
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -115,13 +117,14 @@ func TestProxyRun(t *testing.T) {
 			"true the proxy serves a complete revision", "false another host has this name",
 			"true the proxy serves a complete revision", "false the proxy says nothing for 100ms", "true the proxy serves a complete revision",
 		}
+		// The healthy report between the two failures is optional, because one failure directly follows the other.
 		if got := told; !slices.Equal(got, want) && !slices.Equal(got, append(want[:2:2], want[3:]...)) {
-			t.Errorf("told %q", got)
+			t.Errorf("reported %q", got)
 		}
 	})
 }
 
-// A worker that was stopped is hung, whatever else happens on the host; one that runs is starved when it does not answer.
+// An unresponsive worker counts as starved of CPU while it is runnable (state R), and as hung once it is stopped (state T).
 func TestLookAtProcesses(t *testing.T) {
 	spin := exec.Command("/bin/sh", "-c", "while :; do :; done")
 	if err := spin.Start(); err != nil {
@@ -141,7 +144,7 @@ func TestLookAtProcesses(t *testing.T) {
 		t.Error("a stopped worker counts as starved")
 	}
 	if got := diagnose(nil); got != hung {
-		t.Error("no worker counts as starved")
+		t.Error("an empty list of workers counts as starved")
 	}
 	if process.ByPID(os.Getpid()).State() == 0 || runnable() == 0 {
 		t.Error("the states of this host cannot be read")
@@ -155,6 +158,6 @@ func eventually(t *testing.T, what string, so func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not within 10 s", what)
 		}
-		time.Sleep(time.Millisecond) // nothing reports that it is so
+		time.Sleep(time.Millisecond) // there is no event to wait for
 	}
 }

@@ -10,10 +10,13 @@ import (
 	"headgate/sync/stream/relay"
 )
 
+// The relay is the process that proxies TCP and UDP streams. It counts as lost only if it has run before, no longer responds, and
+// streams are still configured.
 func TestRelayCheck(t *testing.T) {
 	dir := t.TempDir()
 	paths := assemble.Paths{ProxyDir: dir, Streams: dir + "/streams.json"}
 	var check relayCheck
+	// expect polls often enough to detect a failure, and checks the result. setupErr is the result of the step that led to this state.
 	expect := func(when string, err error, lost bool) {
 		t.Helper()
 		for range relayFailures {
@@ -26,7 +29,7 @@ func TestRelayCheck(t *testing.T) {
 	expect("before its first start", os.WriteFile(paths.Streams, nil, 0o600), false)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	news := make(chan error, 1)
+	news := make(chan error, 1) // receives nil when the relay is ready, and later the result of Run
 	go func() {
 		news <- relay.Run(ctx, relay.Config{Dir: dir, Loops: 1, Ready: func() { news <- nil }, Log: slog.New(slog.DiscardHandler)})
 	}()

@@ -15,6 +15,8 @@ import (
 	"headgate/vip/floating"
 )
 
+// During a rolling upgrade, other hosts still run the previous release. The tests in this file check that messages and files recorded
+// from release 0.4 can still be read.
 func TestMessagesOfRelease04(t *testing.T) {
 	fileOf := func(topic gossip.Topic) string { return "testdata/0.4/" + string(topic) + ".txt" }
 	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
@@ -29,7 +31,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 
 func TestMemberMetadataOfRelease04(t *testing.T) {
 	sample := samples.Messages(t, "testdata/0.4/metadata.txt", "metadata")[0]
-	got := memberOf(gossip.Member{Meta: sample}, 1)
+	got := memberOf(gossip.Member{Meta: sample}, 1) // 1 is the default port, which the metadata must override
 	if got.address.Port() != 7947 || got.lacksHook || len(got.own) != 2 {
 		t.Errorf("%q is read as %+v", sample, got)
 	}

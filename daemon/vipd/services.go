@@ -29,56 +29,61 @@ import (
 )
 
 const (
-	// tableCheck is the pause between two checks of the tables, and so how soon they are back after a firewall has flushed all rules.
+	// tableCheckInterval is the pause between two checks of the nftables tables. It determines how soon the tables are restored after a
+	// firewall has flushed all rules.
 	tableCheck = 50 * time.Millisecond
-	// siteCheck is how often interfaces and kernel settings are read, and a failure is tried again.
+	// networkCheckInterval is how often the interfaces and kernel settings are read, and how often a failed update is retried.
 	siteCheck = time.Second
 )
 
-// services applies the TCP and UDP services that the daemon asks for to the kernel and the speaker. None of its work runs in the goroutines of
-// the speaker or the heartbeats.
+// services applies the TCP and UDP services that the daemon requests. It writes their forwarding rules to the kernel, and gives their
+// addresses to the speaker, the state machine that moves VIPs between hosts. None of this work runs in the goroutines of the speaker
+// or the heartbeats, so it cannot block a failover.
 type services struct {
 	p      *Process
 	log    *slog.Logger
 	server *forwarding.Server
-	copier *conntracksync.Copier // nil: this host is alone, or copies are off
-	direct *dsr.Keeper
-	// controlPlane is nil without vip.controlPlane.
+	copier *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
+	direct *dsr.Keeper           // manages direct server return (DSR)
+	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
 	controlPlane *controlplane.Balancer
-	// served is never nil, and never changed.
-	served    atomic.Pointer[served]
-	impeded   atomic.Pointer[impeded]  // likewise
-	counters  atomic.Pointer[counters] // likewise
-	copyError atomic.Value             // string
-	outdated  atomic.Bool              // some flows may be outdated
-	changed   chan struct{}            // capacity 1: served has changed
-	watching  chan struct{}            // closed once host is set
 
-	mu         sync.Mutex       // guards the rest
-	configured bgpconfig.Plan   // of the key bgp
-	desired    *forward.Desired // nil: unknown, so the kernel stays as it is
+	// These three pointers are never nil. Their values are immutable, and are replaced as a whole.
+	served   atomic.Pointer[served]
+	impeded  atomic.Pointer[impeded]
+	counters atomic.Pointer[counters]
+
+	copyError atomic.Value  // the error of the flow replication, as a string
+	outdated  atomic.Bool   // some conntrack flows may no longer match their service
+	changed   chan struct{} // signals a new value of served; capacity 1
+	watching  chan struct{} // closed once host is set
+
+	mu         sync.Mutex       // guards the fields below
+	configured bgpconfig.Plan   // from the key bgp in the configuration file
+	desired    *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
 	rules      *nat.Rules
 	host       *hostnet.Watcher
-	site       site
-	announced  *placement // the placement that the speaker has
-	flushes    int
-	copyable   map[bool]error // by whether the family is IPv4: the result of nat.CanCopy
-	ports      [2]uint16      // the source ports that the rules have for spread addresses
+	site       site           // the host's network, as it was last read
+	announced  *placement     // the addresses and groups that the speaker was last given
+	flushes    int            // how often another program has removed the rules
+	copyable   map[bool]error // the cached result of nat.CanCopy; the key is true for IPv4
+	ports      [2]uint16      // the source port range for addresses that several hosts serve at once (ECMP)
 }
 
-// served is what the kernel was given last.
+// serviceState is the result of the last attempt to apply the services to the kernel.
 type served struct {
 	*placement
 	desired  forward.Desired
 	services map[forward.Key]*forward.Service
-	// admitted are the services before direct return was turned on or off.
+	// admitted holds the validated services, before direct server return was turned on or off for them.
 	admitted map[forward.Key]*forward.Service
-	faults   map[forward.Key]error
-	err      error
+	faults   map[forward.Key]error // the validation error of each invalid service
+	err      error                 // set if the update as a whole has failed
 	flushes  int
 }
 
-// openServices brings the stored services into the kernel: their rules must be there before the speaker takes an address.
+// openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
+// speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
@@ -119,7 +124,8 @@ func (s *services) Apply(ctx context.Context, d forward.Desired) {
 	s.pass(ctx, nil)
 }
 
-// pass applies what is desired. With a nil placement it keeps the old one if the addresses are the same.
+// reconcile applies the desired services, publishes the new state and logs new problems. If placed is nil, the previous placement of
+// the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
 func (s *services) pass(ctx context.Context, at *placement) {
 	old := s.served.Load()
 	next := &served{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
@@ -131,7 +137,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 		}
 		next.admit(old)
 		s.adaptDirect(next)
-		if next.placement != old.placement && old.err == nil { // before the speaker takes new addresses
+		if next.placement != old.placement && old.err == nil { // must run before the speaker takes the new addresses
 			s.checkObstacles(ctx, next, nil)
 		}
 		if next.err = s.install(ctx, next); next.err == nil {
@@ -157,7 +163,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 	}
 }
 
-// prepare opens what a host without services does not need.
+// ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
 func (s *services) prepare() (err error) {
 	if s.rules == nil {
 		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.throttle.yield); err != nil {
@@ -167,7 +173,7 @@ func (s *services) prepare() (err error) {
 		if s.copier != nil {
 			s.rules.LimitEvents()
 		}
-		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // it writes nothing before the first Apply
+		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // cannot fail, because nothing is written before the first Apply
 	}
 	if s.host == nil && !s.desired.Empty() {
 		if s.host, err = hostnet.NewWatcher(s.announced.network.VIPs, func() {}, s.log); err != nil {
@@ -178,7 +184,7 @@ func (s *services) prepare() (err error) {
 	return nil
 }
 
-// look reads the network, and reports whether it has changed.
+// refreshNetwork reads the host's network into s.site, and reports whether it has changed.
 func (s *services) look() bool {
 	next := site{edge: s.p.edgeHosts()}
 	var err error
@@ -196,7 +202,7 @@ func (s *services) look() bool {
 	return !reflect.DeepEqual(old, next)
 }
 
-// plan is empty on a host without VIPs.
+// plan returns the current BGP plan, which is empty on a host without VIPs.
 func (s *services) plan() bgpconfig.Plan {
 	if s.p.routers == nil {
 		return bgpconfig.Plan{}
@@ -204,6 +210,7 @@ func (s *services) plan() bgpconfig.Plan {
 	return *s.p.routers.plan.Load()
 }
 
+// placeAddresses assigns the desired addresses to network interfaces and failover groups.
 func (s *services) place() *placement {
 	s.look()
 	if !s.p.config.SharesAddresses() {
@@ -213,7 +220,8 @@ func (s *services) place() *placement {
 		}
 		return at
 	}
-	// An address stays on its interface while that has no network, as when systemd-networkd reconfigures it.
+	// If no interface is in the subnet of an address, the address stays on its current interface. This happens briefly while
+	// systemd-networkd reconfigures the interface.
 	addresses := maps.Clone(s.desired.Addresses)
 	for _, g := range s.announced.groups {
 		for _, a := range g.Addresses {
@@ -225,7 +233,7 @@ func (s *services) place() *placement {
 	return newPlacement(s.p.config, s.plan(), s.site, addresses)
 }
 
-// admit checks the services that have changed.
+// admit fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
 func (v *served) admit(old *served) {
 	v.services = make(map[forward.Key]*forward.Service, len(v.desired.Services))
 	v.faults = map[forward.Key]error{}
@@ -237,7 +245,7 @@ func (v *served) admit(old *served) {
 			}
 		}
 		if s == nil && v.refused[key.Address.Addr()] == nil {
-			s = old.admitted[key] // the last good version, with its source ranges
+			s = old.admitted[key] // keep the last valid version, so that its source ranges still apply
 		}
 		if s != nil {
 			v.services[key] = s
@@ -245,7 +253,8 @@ func (v *served) admit(old *served) {
 	}
 }
 
-// install blocks the other ports of an address before the address is added, and unblocks them only after it is removed.
+// install writes the rules and updates the speaker. The rules block all ports of a pool address that belong to no service. They do so
+// before the address is added to the host, and until after it is removed.
 func (s *services) install(ctx context.Context, v *served) error {
 	if v.placement != s.announced {
 		gone := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
@@ -262,20 +271,21 @@ func (s *services) install(ctx context.Context, v *served) error {
 	if err := s.rules.Apply(v.services, v.network); err != nil {
 		return err
 	}
-	if s.p.flows != nil { // only now do the rules exempt what is forwarded on its new addresses
+	if s.p.flows != nil { // must come last: only now do the rules exempt the forwarded traffic of the new addresses
 		s.p.flows.setGroups(v.groups, v.services)
 	}
 	return nil
 }
 
+// setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker.
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
 	known := interfacesOf(s.announced.groups)
 	s.p.checkSettings(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
 	s.p.beatOnLinks(groups)
-	if s.p.speaker == nil { // there is none, or it starts with these groups
+	if s.p.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
 	}
-	s.p.holdAddresses(slices.Concat(s.announced.groups, groups)) // an address is accepted for longer than it is announced
+	s.p.holdAddresses(slices.Concat(s.announced.groups, groups)) // accept both old and new addresses during the change
 	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
@@ -283,6 +293,7 @@ func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, g
 	return s.p.flows.expire(gone)
 }
 
+// interfacesOf returns the interfaces of all groups that are not announced by BGP.
 func interfacesOf(groups []speaker.VIP) (names []string) {
 	for _, g := range groups {
 		for _, a := range g.Addresses {
@@ -294,6 +305,7 @@ func interfacesOf(groups []speaker.VIP) (names []string) {
 	return names
 }
 
+// run receives updates from the daemon until ctx ends. The background checks start only once the first service is requested.
 func (s *services) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.server.Run(ctx) })
@@ -351,6 +363,7 @@ func (s *services) checkTables(ctx context.Context) {
 	}
 }
 
+// checkNetwork applies the services again if the network or a kernel setting has changed, or if the last attempt failed.
 func (s *services) checkSite(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -360,7 +373,7 @@ func (s *services) checkSite(ctx context.Context) {
 	}
 	if v := s.served.Load(); failed {
 		s.checkObstacles(ctx, v, v.err)
-	} else { // only a refusal that lasts counts: a firewall that reloads may cause a short one
+	} else { // ignore a first failure, which may be caused by a firewall that is reloading
 		s.checkObstacles(ctx, v, nil)
 	}
 	s.count()
@@ -375,7 +388,7 @@ func (s *services) close() {
 	}
 }
 
-// problems lists the first few.
+// problems returns the error messages of the state, sorted and limited to the first few.
 func (v *served) problems() []string {
 	const most = 10
 	var list []string

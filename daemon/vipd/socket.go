@@ -18,7 +18,8 @@ import (
 // ErrRunning reports that another VIP process holds the runtime directory.
 var ErrRunning = errors.New("another VIP process runs on this runtime directory")
 
-// openSocket creates the folder, whose mode protects the socket, takes the lock and listens.
+// openSocket takes the lock of the runtime directory and listens on the VIP process's Unix socket. It creates the directory first,
+// with a mode that keeps other users away from the socket.
 func openSocket(ctx context.Context, p vipclient.Paths) (*socket.Socket, error) {
 	if err := os.MkdirAll(p.Dir, 0o750); err != nil {
 		return nil, fmt.Errorf("runtimeDir: %w: write the path of a folder that this user may make and write", err)
@@ -30,7 +31,8 @@ func openSocket(ctx context.Context, p vipclient.Paths) (*socket.Socket, error) 
 	return s, nil
 }
 
-// claim takes the lock. The error wraps ErrRunning, or fs.ErrNotExist when there is no folder.
+// lockRuntimeDir takes the lock without listening. Its error wraps ErrRunning if another process holds the lock, or fs.ErrNotExist if
+// the directory is missing.
 func claim(p vipclient.Paths) (*os.File, error) {
 	lock, err := socket.Claim(p.Lock)
 	if err != nil {
@@ -39,7 +41,7 @@ func claim(p vipclient.Paths) (*os.File, error) {
 	return lock, nil
 }
 
-// running adds the holder of the lock to an error about it.
+// wrapSocketError adds context to err. If another process holds the lock, the result wraps ErrRunning and names that PID.
 func running(p vipclient.Paths, err error) error {
 	if held := (*socket.HeldError)(nil); errors.As(err, &held) {
 		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, p.Dir)
@@ -51,12 +53,13 @@ func (p *Process) serveSocket(ctx context.Context) error {
 	return p.socket.Serve(ctx, p.handler())
 }
 
-// handler answers the commands. Whoever can open the socket may give them.
+// handler returns the HTTP API that the command line and the daemon call. The file permissions of the socket are its only access control.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
 	trail := audit.New(p.log, nil)
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		p.throttle.yield() // with a thousand addresses, each of the two steps takes milliseconds
+		// With a thousand addresses, building and encoding the status each take milliseconds, so let nginx run in between.
+		p.throttle.yield()
 		status := p.status()
 		p.throttle.yield()
 		socket.WriteJSON(w, http.StatusOK, status)

@@ -13,7 +13,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// transitionCounts counts transitions.
+// transitionCounts counts the state changes of the VIPs by VIP, new state and reason.
 type transitionCounts struct {
 	mu     sync.Mutex // guards counts
 	counts map[vipclient.Count]uint64
@@ -43,6 +43,7 @@ func (a *transitionCounts) list() []vipclient.Count {
 	return list
 }
 
+// status builds the response to GET /v1/status, including the list of problems.
 func (p *Process) status() vipclient.Status {
 	now := time.Now()
 	s := p.groupStatus()
@@ -72,10 +73,11 @@ func (p *Process) status() vipclient.Status {
 	return s
 }
 
-// groupStatus is the part of the status about the VIPs and the other hosts.
+// groupStatus returns the part of the status that describes the VIPs and the other hosts. Its lists start empty rather than nil, so
+// that they are encoded as [] in JSON.
 func (p *Process) groupStatus() vipclient.Status {
 	s := vipclient.Status{Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.Stranger{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
-	if p.speaker == nil {
+	if p.speaker == nil { // no VIP is configured
 		s.RoutesOnly = true
 		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}
 		return s
@@ -91,15 +93,15 @@ func (p *Process) groupStatus() vipclient.Status {
 	return s
 }
 
-// toWallClock converts all times to the current wall clock. Readers have no monotonic clock, so after a step of the clock, as at the first NTP
-// sync, they would compute wrong durations.
+// toWallClock recomputes all timestamps from now and their monotonic age. JSON drops the monotonic clock reading, so clients would
+// otherwise compute wrong durations after the wall clock has jumped, for example at the first NTP sync.
 func toWallClock(s *vipclient.Status, now time.Time) {
 	wall := func(t *time.Time) {
 		if !t.IsZero() {
 			*t = now.Add(t.Sub(now))
 		}
 	}
-	// The speaker's slices are shared.
+	// Copy the slices before changing them, because other goroutines read them too.
 	s.VIPs = slices.Clone(s.VIPs)
 	s.Members = slices.Clone(s.Members)
 	s.Recent = slices.Clone(s.Recent)

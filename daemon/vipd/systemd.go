@@ -14,8 +14,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// notifySystemd reports readiness once the start-up wait is over, and the status. It feeds the watchdog only while the speaker's status is
-// recent.
+// notifySystemd reports the state of the speaker, the state machine that moves VIPs, to systemd. The unit is ready once every VIP has
+// left its initial state. The watchdog is fed only while the speaker keeps updating its status.
 func (p *Process) notifySystemd(ctx context.Context) error {
 	return p.notify(ctx, func() unitState {
 		s := p.speaker.Status()
@@ -24,21 +24,22 @@ func (p *Process) notifySystemd(ctx context.Context) error {
 	})
 }
 
-// notifySystemdOfRoutes takes its place on a host without VIPs.
+// notifySystemdOfRoutes replaces notifySystemd on a host without VIPs, where the process only manages routes to pods.
 func (p *Process) notifySystemdOfRoutes(ctx context.Context) error {
 	return p.notify(ctx, func() unitState {
 		return unitState{alive: true, ready: true, text: fmt.Sprintf("no VIP is configured; routes to pods: %d", p.countRoutes().Installed)}
 	})
 }
 
-// unitState is what systemd learns of the process.
+// unitState is the state that is reported to systemd: alive feeds the watchdog, and text appears in "systemctl status".
 type unitState struct {
 	alive, ready bool
 	text         string
 }
 
+// runNotifyLoop polls readState and reports the result to systemd until ctx ends.
 func (p *Process) notify(ctx context.Context, look func() unitState) error {
-	const untilReady = 500 * time.Millisecond // systemctl waits
+	const untilReady = 500 * time.Millisecond // short, because "systemctl start" waits for readiness
 	every := time.Second
 	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
 		every = min(every, watchdog/3)
@@ -73,14 +74,15 @@ func (p *Process) notify(ctx context.Context, look func() unitState) error {
 	}
 }
 
-// send notifies systemd if NOTIFY_SOCKET is set. A failure must not stop a VIP.
+// sendToSystemd sends a notification if NOTIFY_SOCKET is set. A failure is only logged, because it must not take a VIP down.
 func (p *Process) send(message string) {
 	if _, err := daemon.SdNotify(false, message); err != nil {
 		p.log.Warn("systemd does not listen", "err", err)
 	}
 }
 
-// line is the text of STATUS. It has no times in it, so it changes only with the state.
+// unitStatusText returns a summary such as "owns 1 of 2 VIPs (web); 2 other hosts". The text contains no times, so it changes only
+// when the state does.
 func line(s speaker.Status) string {
 	var active []string
 	for _, v := range s.VIPs {
@@ -109,7 +111,7 @@ func line(s speaker.Status) string {
 		text += "; drained"
 	case !s.Ready:
 		text += "; the proxy is not ready"
-	case s.Lowered != "":
+	case s.Lowered != "": // the host's grade (its health level) is lowered
 		text += "; " + string(s.Grade.Grade)
 	}
 	return text

@@ -11,26 +11,28 @@ import (
 )
 
 const (
-	// maxStretch is how long this process may run without a pause. Meanwhile the proxy's work on that core waits.
+	// maxRunTime is how long this process may run without a pause. During that time, nginx cannot use the same core.
 	maxStretch = 3 * time.Millisecond
-	// pauseLength is the length of the pause. The proxy needs about 0.1 ms for a request.
+	// pauseLength lets nginx serve several requests, each of which takes about 0.1 ms.
 	pauseLength = time.Millisecond
-	// heapGrowth is the percentage by which the heap, a few MiB, may grow between two collections. The collector never pauses, and its sweeper
-	// spins while another real-time process keeps one of our threads off a core.
+	// gcPercent is the GOGC value. It makes garbage collections rare, which is affordable with a heap of a few MiB. The collector cannot
+	// be throttled, and its sweeper spins while another real-time process keeps one of our threads off a core.
 	heapGrowth = 400
 )
 
-// throttle throttles a real-time process with short pauses during long work, such as adding a thousand addresses.
+// throttle inserts short pauses into long work, such as adding a thousand addresses. The VIP process runs with real-time priority, so
+// it would otherwise keep nginx off the CPU. A nil throttle never pauses.
 type throttle struct {
-	clock func() (now, used time.Duration) // used is CPU time
-	sleep func(time.Duration)              // of the whole process
-	mu    sync.Mutex                       // guards the rest
-	now   time.Duration                    // when this stretch began, and the CPU time until then
-	used  time.Duration
+	clock func() (now, used time.Duration) // returns the monotonic time and the CPU time of the process
+	sleep func(time.Duration)              // pauses the process
+	mu    sync.Mutex                       // guards the fields below
+	now   time.Duration                    // when the last pause ended
+	used  time.Duration                    // the CPU time at that moment
 }
 
-// newThrottle returns nil if no throttle is needed. It also limits the process to two cores, because all its threads preempt the proxy, and the
-// collector uses every core that it may. With one core, a blocking system call would delay failure detection.
+// newThrottle returns nil unless the process has real-time priority. It also limits such a process to two cores, because all its
+// threads preempt nginx, and the garbage collector uses every available core. One core is too few: a blocking system call would delay
+// failure detection.
 func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a property of the process
 	if !realtime {
 		return nil
@@ -40,7 +42,7 @@ func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a
 	return &throttle{clock: processClock, sleep: rawSleep}
 }
 
-// yield pauses if that is due. Call it between the small steps of long work.
+// yield pauses if the process has run for maxRunTime since its last pause. Call it between the small steps of long work.
 func (r *throttle) yield() {
 	if r == nil {
 		return
@@ -50,7 +52,7 @@ func (r *throttle) yield() {
 	now, used := r.clock()
 	ran := used - r.used
 	switch {
-	case now-r.now-ran >= pauseLength: // the process was idle for that long anyway
+	case now-r.now-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
 	case ran >= maxStretch:
 		r.sleep(pauseLength)
 		now, used = r.clock()
@@ -76,5 +78,5 @@ func timeOf(clock int32) time.Duration {
 // rawSleep sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
 func rawSleep(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
-	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0) //nolint:gosec // an interrupted sleep is one, too
+	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0) //nolint:gosec // the pointer is valid, and an interrupted sleep is harmless
 }

@@ -5,8 +5,13 @@ import (
 	"time"
 )
 
-// busy is a process on a core of its own.
-type busy struct{ now, used, unrested, longest time.Duration }
+// fakeProcess simulates the clocks of a process that has a core to itself.
+type busy struct {
+	now      time.Duration
+	used     time.Duration // the total CPU time
+	unrested time.Duration // the CPU time since the last pause
+	longest  time.Duration // the longest run without a pause
+}
 
 func (b *busy) throttle() *throttle {
 	return &throttle{clock: func() (time.Duration, time.Duration) { return b.now, b.used }, sleep: b.idle}
@@ -24,7 +29,7 @@ func (b *busy) work(d time.Duration) {
 	b.longest = max(b.longest, b.unrested)
 }
 
-// However work is cut into pieces: no more than a stretch and one piece go by without a respite.
+// Whatever the size of its work steps, the process runs for at most maxRunTime plus two steps without a pause.
 func TestRest(t *testing.T) {
 	for _, piece := range []time.Duration{10 * time.Microsecond, 700 * time.Microsecond, 5 * time.Millisecond} {
 		var b busy
@@ -32,19 +37,19 @@ func TestRest(t *testing.T) {
 		for range 10_000 {
 			r.yield()
 			b.work(piece)
-			b.idle(piece / 100) // too short for anybody
+			b.idle(piece / 100) // too short to count as a pause
 		}
 		if b.longest > maxStretch+2*piece {
-			t.Errorf("pieces of %s: worked for %s without a rest, want at most %s", piece, b.longest, maxStretch+2*piece)
+			t.Errorf("steps of %s: worked for %s without a pause, want at most %s", piece, b.longest, maxStretch+2*piece)
 		}
 	}
 }
 
-// A process with little to do is never held up, and neither is one that others need not wait for.
+// The throttle never pauses a process that is idle often enough, or that has no real-time priority.
 func TestRestIsNotInTheWay(t *testing.T) {
 	var b busy
 	r := b.throttle()
-	r.sleep = func(time.Duration) { t.Fatal("it rested") }
+	r.sleep = func(time.Duration) { t.Fatal("the throttle paused") }
 	for range 1000 {
 		r.yield()
 		b.work(2 * time.Millisecond)

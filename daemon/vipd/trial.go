@@ -20,14 +20,17 @@ import (
 )
 
 const (
-	// trialLimit is how long new batches are begun. With the time of the last one, it stays below the deadline of the client.
+	// portCheckTimeLimit is the time after which no new batch is started. It leaves the last batch enough time to finish before the
+	// client's deadline.
 	trialLimit = 6 * time.Second
-	// batchesAtOnce leaves most of the other host's slots for control streams free.
+	// maxConcurrentBatches is low, because the other host accepts only a limited number of concurrent queries.
 	batchesAtOnce = 4
 )
 
+// servePortCheck runs the port check of "headgate doctor", which finds TCP ports that a firewall blocks. The response also lists the
+// packets that were dropped on this host during the check.
 func (p *Process) serveTrial(w http.ResponseWriter, r *http.Request) {
-	p.services.dropsNow() // earlier drops are not those of the trial
+	p.services.dropsNow() // take a baseline, so that earlier drops are not attributed to the check
 	t := vipclient.Trial{Host: p.host, Began: time.Now(), Unasked: map[string]string{}}
 	if p.gossip != nil {
 		p.try(r.Context(), &t)
@@ -36,6 +39,8 @@ func (p *Process) serveTrial(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, t)
 }
 
+// checkPorts tests both directions concurrently. This host connects to the ports of the other hosts (outbound), and asks those hosts
+// to connect to its own ports (inbound).
 func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 	known := p.targets(ctx)
 	for _, at := range slices.SortedFunc(maps.Keys(known), netip.AddrPort.Compare) {
@@ -48,11 +53,11 @@ func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 	var outbound sync.WaitGroup
 	defer outbound.Wait()
 	outbound.Go(func() {
-		_ = inBatches(untried(t.Outbound), p.host, t.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // it cannot fail
+		_ = inBatches(untried(t.Outbound), p.host, t.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // never fails
 			return connectAll(ctx, batch, known, p.throttle.yield), nil
 		})
 	})
-	// Each port is tried by the first member that can.
+	// Ask the other hosts in turn. Each host gets only the ports that no earlier host was able to test.
 	for _, m := range p.speaker.Status().Members {
 		host := string(m.Host)
 		if !m.Alive {
@@ -65,7 +70,8 @@ func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 	}
 }
 
-// untried puts the ports between the hosts first, because there may be no time for all services.
+// pendingAttempts returns the attempts that have not been made yet. The ports that the hosts use to talk to each other come first,
+// because there may not be enough time for all services.
 func untried(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 	for i := range all {
 		if !all[i].Tried() {
@@ -79,7 +85,8 @@ func untried(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 	return list
 }
 
-// inBatches fills in the outcomes, and returns the first error.
+// connectInBatches calls connect for batches of attempts, records the outcomes in them, and returns the first error. from is the name
+// of the connecting host.
 func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error)) error {
 	var batches errgroup.Group
 	batches.SetLimit(batchesAtOnce)
@@ -106,6 +113,7 @@ func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, conn
 	return batches.Wait()
 }
 
+// askToConnect asks another host to connect to the addresses, and returns one outcome per address.
 func (p *Process) askToConnect(ctx context.Context, host string, addresses []netip.AddrPort) ([]vipclient.Outcome, error) {
 	question, err := json.Marshal(addresses)
 	if err != nil {

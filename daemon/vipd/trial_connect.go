@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/forward"
 )
 
-// Why a host does not try. Others may come from other releases.
+// These outcomes explain why a host could not test a port for "headgate doctor". In the texts, "it" is that host. Hosts that run
+// another release may send other texts.
 const (
 	unknownPort vipclient.Outcome = "it does not know the port"
 	hasAddress  vipclient.Outcome = "it has the address itself, as after a planned move"
@@ -28,13 +29,14 @@ const (
 )
 
 const (
-	// connectTimeout lets the kernel repeat a lost SYN once, and is below the deadline of the host that asks.
+	// connectTimeout lets the kernel retransmit a lost SYN once, and is shorter than the deadline of the requesting host.
 	connectTimeout = 1500 * time.Millisecond
-	// batchSize keeps a question and its answer below 3 KiB.
+	// batchSize is the maximum number of addresses in a query. It keeps the request and the response below 3 KiB.
 	batchSize = 40
 )
 
-// answerConnect tries the ports that another host asks for, as far as they are targets of this host.
+// handleConnectQuery tests ports on behalf of another host. It connects only to ports that this host itself knows as targets, so it
+// cannot be used as a port scanner.
 func (p *Process) answerConnect(ctx context.Context, question []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
 	if json.Unmarshal(question, &addresses) != nil || len(addresses) > batchSize {
@@ -43,10 +45,10 @@ func (p *Process) answerConnect(ctx context.Context, question []byte) ([]byte, e
 	return json.Marshal(connectAll(ctx, addresses, p.targets(ctx), p.throttle.yield))
 }
 
-// connectAll connects to all at once, sends nothing, and closes the connections.
+// connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome each.
 func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]target, throttle func()) []vipclient.Outcome {
 	var networks []netip.Prefix
-	own, _ := net.InterfaceAddrs() // without them, no shared address counts as closed
+	own, _ := net.InterfaceAddrs() // after an error, no port of a VIP is reported as closed
 	for _, a := range own {
 		if network, err := netip.ParsePrefix(a.String()); err == nil {
 			networks = append(networks, network)
@@ -68,11 +70,14 @@ func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip
 	return outcomes
 }
 
+// connect tests the port, unless the result would say nothing about a firewall. localNetworks holds this host's addresses with their
+// prefix lengths.
 func (t target) connect(ctx context.Context, networks []netip.Prefix) vipclient.Outcome {
 	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Addr() == t.Address.Addr() }) {
 		return hasAddress
 	}
-	route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(t.Address)) // it sends nothing
+	// Connecting a UDP socket sends no packet, but reveals whether there is a route and which source address it uses.
+	route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(t.Address))
 	if err != nil {
 		return noRoute
 	}
@@ -82,12 +87,14 @@ func (t target) connect(ctx context.Context, networks []netip.Prefix) vipclient.
 		if s.Restricted && !anyContains(s.Sources, source.Addr()) {
 			return notAdmitted
 		}
+		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
 		if !s.Local && (len(s.Peers) == 0 || slices.ContainsFunc(s.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })) {
 			return noPods
 		}
 	}
 	outcome := dial(ctx, t.Address)
-	// Routers often do not lead back into the network that a packet came from, which says nothing about clients.
+	// A failure to reach a VIP through a router proves nothing about real clients, because routers often do not forward a packet back
+	// into the network that it came from.
 	if outcome.Closed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(networks, t.Address.Addr()) {
 		return behindRoute
 	}
@@ -98,6 +105,7 @@ func anyContains(networks []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
+// dial opens a TCP connection and classifies the result.
 func dial(ctx context.Context, to netip.AddrPort) vipclient.Outcome {
 	dialer := net.Dialer{Timeout: connectTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
@@ -106,7 +114,7 @@ func dial(ctx context.Context, to netip.AddrPort) vipclient.Outcome {
 	case err == nil:
 		_ = conn.Close() // nothing was written
 		return vipclient.Open
-	case errors.Is(err, unix.ECONNRESET): // accepted, and ended at once
+	case errors.Is(err, unix.ECONNRESET): // the server accepted the connection and reset it at once
 		return vipclient.Open
 	case errors.Is(err, unix.ECONNREFUSED):
 		return vipclient.Refused

@@ -13,18 +13,19 @@ import (
 	"headgate/sync/stream/relay"
 )
 
+// portTarget is a TCP port that "headgate doctor" tests by connecting to it from another edge host.
 type target struct {
 	vipclient.Target
-	service *forward.Service // nil if the kernel has no rule for it
+	service *forward.Service // nil if the kernel has no rule for the port
 }
 
-// inboundOnly reports whether only the doctor of the target's own host judges the port.
+// inboundOnly reports whether the port is tested only when the doctor runs on the host that serves the port.
 func (t target) inboundOnly() bool {
 	return t.Use == vipclient.OwnListener || t.Use == vipclient.Webhook || t.Use == vipclient.RemoteMetrics
 }
 
-// targets are all that this host connects to in a trial, whoever asks. They follow from its own configuration, its own services and
-// the members that it hears.
+// portCheckTargets returns every port that this host is willing to connect to, for its own check or for another host's. The list
+// depends only on this host's configuration, its services and the other hosts that are alive.
 func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 	all := map[netip.AddrPort]target{}
 	group := p.groupStatus()
@@ -32,10 +33,11 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(all, group, listeners)
 
-	owners := map[string]string{}
+	owners := map[string]string{} // by the name of the VIP group
 	for _, vip := range group.VIPs {
 		owners[vip.Name] = string(vip.Owner)
 	}
+	// addVIPPort adds a port of a VIP that has an owner. A wildcard address stands for all VIPs of its IP family.
 	add := func(at netip.AddrPort, s *forward.Service) {
 		addresses := []netip.Addr{at.Addr()}
 		if at.Addr().IsUnspecified() {
@@ -46,14 +48,14 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 			if s != nil && !s.Local {
 				t.Use = vipclient.InKernel
 			}
-			// The port of an address goes before the same port of all addresses.
+			// A service on a specific address takes precedence over a wildcard service on the same port.
 			known := all[t.Address].service
 			if t.Host != "" && a.Is4() == at.Addr().Is4() && (known == nil || known.Address.Addr().IsUnspecified()) {
 				all[t.Address] = t
 			}
 		}
 	}
-	streams, _ := relay.Ask(ctx, assemble.PathsOf(p.config).ProxyDir) // most hosts have none
+	streams, _ := relay.Ask(ctx, assemble.PathsOf(p.config).ProxyDir) // an error is normal: most hosts run no relay
 	for _, s := range streams.Streams {
 		if s.Transport == model.TCP && s.Error == "" {
 			listeners = append(listeners, s.Address)
@@ -79,14 +81,15 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 	for _, addresses := range group.OccupiedAddresses() {
 		for at := range all {
 			if slices.Contains(addresses, at.Addr().String()) {
-				delete(all, at) // it is another machine's
+				delete(all, at) // another machine is using this address
 			}
 		}
 	}
 	return all
 }
 
-// addHostTargets adds the ports on the own addresses of this host and of the members that are alive.
+// addHostTargets adds the ports on the fixed addresses of this host and the other live hosts: gossip, heartbeats, flow replication and
+// the wildcard listeners.
 func (p *Process) addHostTargets(all map[netip.AddrPort]target, group vipclient.Status, listeners []netip.AddrPort) {
 	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
 	for _, m := range group.Members {
@@ -110,7 +113,7 @@ func (p *Process) addHostTargets(all map[netip.AddrPort]target, group vipclient.
 	}
 }
 
-// hostAddresses returns the addresses of this host and of the members that are alive. The first of each host is that of its gossip.
+// hostAddresses returns the addresses of this host and the other live hosts, by host name. Each list starts with the gossip address.
 func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr {
 	hosts := map[string][]netip.Addr{p.host: {p.gossip.Address().Addr()}}
 	for _, m := range group.Members {
@@ -121,8 +124,8 @@ func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr 
 	return hosts
 }
 
-// daemonTargets returns the ports of the admission webhook and of metrics.remote. This host does not know on which address a member
-// listens, so it allows its own port numbers on all addresses of that member.
+// daemonTargets returns the ports of the admission webhook and of metrics.remote. This host does not know on which address another
+// host listens, so it lists its own port numbers on all addresses of that host.
 func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, vipOwners map[netip.Addr]string) []vipclient.Target {
 	var list []vipclient.Target
 	for _, listener := range vipclient.DaemonListeners(c) {
@@ -135,7 +138,7 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 			add(owner, listen)
 		}
 		if onVIP || listen.IsUnspecified() {
-			// A host that does not own the VIP learns from its own address whether the port will be open after a failover.
+			// Testing the host's fixed address shows whether the port will be open once the VIP fails over to this host.
 			add(self, hosts[self][0])
 		} else {
 			add(self, listen)

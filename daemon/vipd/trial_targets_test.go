@@ -10,6 +10,8 @@ import (
 	"headgate/config"
 )
 
+// The port check of "headgate doctor" runs on host a. The webhook listens on the VIP 192.0.2.10, which host b owns, and the metrics
+// listen on a private address of host a. Both ports must also be targets on b's own address.
 func TestDoctorTriesThePortsOfTheDaemon(t *testing.T) {
 	c := config.Default()
 	c.Webhook.Listen = "192.0.2.10:9443"

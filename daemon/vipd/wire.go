@@ -17,30 +17,33 @@ import (
 	"headgate/vip/speaker"
 )
 
-// wire is the speaker's Wire: vip/arp and vip/ndp, one link for each interface and family, opened when first used,
-// because an interface may come later than this process.
+// wire implements speaker.Wire: it announces and probes VIPs on the local network, with ARP for IPv4 and neighbor discovery for IPv6.
+// It keeps one link (a packet socket) per interface and IP family. Links are opened on first use, because an interface may appear
+// after this process has started.
 type wire struct {
-	log       *slog.Logger
-	throttle  func() // between two frames of many
+	log      *slog.Logger
+	throttle func() // called for each frame, so that a burst leaves CPU time for nginx
+	// conflicts reports other machines that announce one of the VIPs.
 	conflicts chan speaker.Conflict
 	closed    chan struct{}
 	once      sync.Once
 	readers   sync.WaitGroup
-	// unprobed are the floating IPs. A provider's router may respond to ARP for any address, which would look like another owner.
+	// unprobed lists the cloud provider's floating IPs, which are never probed. A provider's router may respond to ARP for any address,
+	// which would look like another owner.
 	unprobed []netip.Addr
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	links   map[place]link
 	refused map[place]refusal
 }
 
-// place is an interface and a family.
+// linkKey identifies a link by its interface and IP family.
 type place struct {
 	iface string
 	ipv6  bool
 }
 
-// link is what arp.Link and ndp.Link have in common.
+// link is implemented by arp.Link and ndp.Link.
 type link interface {
 	Announce(vip netip.Addr) error
 	Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error)
@@ -54,22 +57,23 @@ type refusal struct {
 	at  time.Time
 }
 
-// reopen is the shortest time between two tries.
+// reopenDelay is the minimum time between two attempts to open the same link.
 const reopen = 500 * time.Millisecond
 
 func newWire(log *slog.Logger, throttle func()) *wire {
 	return &wire{log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
 }
 
-// prepare opens the packet sockets before any session with a member. The kernel closes a killed process's files from the newest to the oldest,
-// and each packet socket takes about 10 ms (an RCU grace period). The sessions must close first, because that is how the others detect the
-// crash. A link that cannot be opened now is opened on first use.
+// openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts
+// detect a crash when those connections close. The kernel closes a killed process's files from the newest to the oldest, and each
+// packet socket takes about 10 ms (an RCU grace period), so the connections must be newer. A link that cannot be opened now is opened
+// on first use.
 func (w *wire) prepare(vips []config.VIPGroup) {
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			prefix, err := config.ParseVIP(text)
 			if err != nil {
-				continue // validated before
+				continue // cannot happen with a validated configuration
 			}
 			if _, err := w.open(place{g.Interface, prefix.Addr().Is6()}); err != nil {
 				w.log.Debug("link not opened yet", "iface", g.Interface, "err", err)
@@ -80,6 +84,7 @@ func (w *wire) prepare(vips []config.VIPGroup) {
 
 func placeOf(a speaker.Address) place { return place{a.Interface, a.IP.Is6()} }
 
+// open returns the link for key, and opens it if necessary.
 func (w *wire) open(p place) (link, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -99,6 +104,7 @@ func (w *wire) open(p place) (link, error) {
 	return l, nil
 }
 
+// dial opens a new link, and starts a goroutine that forwards its conflicts.
 func (w *wire) dial(p place) (link, error) {
 	if p.ipv6 {
 		l, err := ndp.Open(p.iface, w.log)
@@ -134,7 +140,7 @@ func (w *wire) dial(p place) (link, error) {
 	return l, nil
 }
 
-// pass hands conflicts to the speaker.
+// forwardConflicts sends each result of next to w.conflicts until the wire is closed.
 func (w *wire) pass(next func() (speaker.Conflict, bool)) {
 	for {
 		c, more := next()
@@ -168,7 +174,7 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if slices.Contains(w.unprobed, a.IP) {
 		return nil, false, nil
 	}
-	if a.Routed { // a host that does not know of the route yet may have it, too
+	if a.Routed { // a host that has not learned of the route yet may hold the address too
 		return nil, false, nil
 	}
 	l, err := w.open(placeOf(a))
@@ -199,7 +205,7 @@ func (w *wire) Watch(addresses []speaker.Address) {
 	}
 }
 
-// run ends handing out conflicts when ctx ends: the speaker has ended before.
+// run waits for ctx to end and then stops forwarding conflicts, because their receiver, the speaker, has stopped by then.
 func (w *wire) run(ctx context.Context) error {
 	<-ctx.Done()
 	w.stop()
