@@ -13,6 +13,8 @@ import (
 	"headgate/sync/source/manifests"
 )
 
+// testManifests are the objects from which these tests derive a Plan, the list of requests that `headgate compare` sends to two
+// gateways. They are an Ingress of class nginx, an Ingress without a class, and a Gateway of class envoy with its HTTPRoute.
 const objects = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -50,20 +52,25 @@ spec:
   parentRefs: [{name: edge, sectionName: a}]
   rules:
     - matches:
-        - {path: {type: Exact, value: /feed}, headers: [{name: x-beta, value: "yes"}], queryParams: [{name: page, type: RegularExpression, value: '\d+'}]}
+        - path: {type: Exact, value: /feed}
+          headers: [{name: x-beta, value: "yes"}]
+          queryParams: [{name: page, type: RegularExpression, value: '\d+'}]
         - {path: {type: Exact, value: /new}, method: POST}
       backendRefs: [{name: posts, port: 80}]
 `
 
+// newTestPlan fills in the defaults of p and loads the YAML manifests in text into it.
 func planOf(p Plan, text string) *Plan {
-	if p.AnnotationPrefix = "nginx.ingress.kubernetes.io"; p.Methods == nil {
+	p.AnnotationPrefix = "nginx.ingress.kubernetes.io"
+	if p.Methods == nil {
 		p.Methods = []string{"GET", "HEAD"}
 	}
 	p.AddObjects(manifests.Decode("objects.yaml", []byte(text)))
 	return &p
 }
 
-// listed returns the requests for https as they are sent, and the notes.
+// describePlan returns one line for each planned HTTPS request, followed by the plan's notes. A line has the method, the host and
+// path, the X-Beta header if any, and the source object, for example "GET shop.test/cart Ingress shop/web".
 func listed(p *Plan) (lines []string) {
 	for _, r := range p.requests {
 		if r.scheme == secure {
@@ -73,6 +80,8 @@ func listed(p *Plan) (lines []string) {
 	return append(lines, p.Notes()...)
 }
 
+// TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods.
+// The class "-" selects Ingresses without a class. "headgate-compare" is the placeholder that fills wildcards.
 func TestFromObjects(t *testing.T) {
 	const (
 		post    = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
@@ -108,7 +117,10 @@ func TestFromObjects(t *testing.T) {
 	}
 }
 
+// TestFromLog checks which requests are derived from access logs in several formats, each both plain and gzipped. If a line has no
+// host, the plan infers it from --host, from the upstream name in brackets, or from the path.
 func TestFromLog(t *testing.T) {
+	// logLine returns a line in nginx's combined log format, with extraFields appended.
 	line := func(request, rest string) string {
 		return `198.51.100.7 - - [26/Dec/2026:10:00:00 +0000] "` + request + ` HTTP/1.1" 200 5 "-" "curl/8"` + rest + "\n"
 	}
@@ -157,6 +169,7 @@ func TestFromLog(t *testing.T) {
 	}
 }
 
+// TestSamples checks the example paths that are generated for a path given as a regular expression.
 func TestSamples(t *testing.T) {
 	for pattern, want := range map[string][]string{
 		`/(shop|blog)/[0-9]{2,}$`: {"/shop/11", "/blog/11"},
@@ -172,6 +185,8 @@ func TestSamples(t *testing.T) {
 	}
 }
 
+// TestParseAddress maps each input to {host, HTTP port, HTTPS port}. Port 0 means that the scheme is not used, and an empty Address
+// means that the input must be rejected.
 func TestParseAddress(t *testing.T) {
 	for text, want := range map[string]Address{
 		"192.0.2.10": {"192.0.2.10", 80, 443}, "Node1:30080,30443": {"node1", 30080, 30443},

@@ -1,7 +1,11 @@
-// Package diff computes what would change if the running daemon served other manifests: which hosts, paths and peers are pushed, why
-// nginx reloads, and which problems come and go. The daemon reports its applied state and its options (Answer). The caller builds, renders and
-// plans with those in its own process, and changes nothing. Bodies with secrets never leave the daemon, and are compared by their hashes.
-// `headgate diff` prints the result.
+// Package diff computes what would change if the running daemon served other manifests: which hosts, paths and endpoints it would push
+// to nginx, why nginx would reload, and which problems would appear or disappear. `headgate diff` prints the result.
+//
+// The daemon reports its applied state and its options (see Applied). The caller uses them to repeat the daemon's build in its own
+// process, so a comparison changes nothing.
+//
+// The daemon pushes its routing state to nginx as objects. Each has a name, called a pointer (such as "host/shop.test"), and a JSON
+// body. Secrets in a body never leave the daemon, and are compared by their hashes.
 package diff
 
 import (
@@ -21,52 +25,55 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Answer is the daemon's account, as GET /v1/applied sends it.
+// Applied is the response to GET /v1/applied. It describes the state that the daemon has applied to nginx, and has the inputs that
+// another process needs to repeat the daemon's build.
 type Answer struct {
 	Version  string `json:"version"`
 	Revision uint64 `json:"revision"`
-	// Known is false while the daemon does not know what the proxy has.
+	// Known is false until the daemon has learned which state nginx currently holds.
 	Known bool `json:"known"`
 
-	Config        nginxconf.Config  `json:"config"` // without its text
+	Config        nginxconf.Config  `json:"config"` // the metadata of nginx.conf, without the file's text
 	LuaBuild      string            `json:"luaBuild"`
 	Schema        int               `json:"schema"`
-	StateBytes    int64             `json:"stateBytes"`
-	MemoryRefused bool              `json:"memoryRefused"`
-	Pointers      map[string]string `json:"pointers"` // to hashes of bodies
-	Bodies        map[string]int    `json:"bodies"`   // lengths by hash
+	StateBytes    int64             `json:"stateBytes"`    // size of the shared memory for pushed objects
+	MemoryRefused bool              `json:"memoryRefused"` // the last push did not fit into that memory
+	Pointers      map[string]string `json:"pointers"`      // object name -> hash of its body
+	Bodies        map[string]int    `json:"bodies"`        // hash of a body -> its length in bytes
 
-	// Identities are those that profiles of Config name.
+	// Identities are the settings for TLS connections to backends that Config refers to.
 	Identities []Identity `json:"identities,omitempty"`
 
-	// Streams are the TCP and UDP ports, and Leases the addresses of load balancers.
+	// Streams are the served TCP and UDP ports. Leases are the IP addresses assigned to load balancers.
 	Streams []*model.Stream `json:"streams,omitempty"`
 	Leases  []ipam.Lease    `json:"leases,omitempty"`
-	// RefusedPorts are those of Gateways that this host cannot open.
+	// RefusedPorts are the Gateway ports that this host cannot open, each with the reason.
 	RefusedPorts map[netip.AddrPort]string `json:"refusedPorts,omitempty"`
-	// TakenUDP are the ports of UDP listeners that other programs of this host have.
+	// TakenUDP are the ports of UDP listeners that another program on this host has already bound.
 	TakenUDP map[netip.AddrPort]compose.TakenPort `json:"takenUDP,omitempty"`
 
-	// With these the daemon builds and renders.
+	// The following fields are the inputs with which the daemon builds its model and renders nginx.conf.
 	Options     Options                `json:"options"`
 	Layout      nginxconf.Layout       `json:"layout"`
-	Resolutions []*snapshot.Resolution `json:"resolutions"`
-	Verdicts    []snapshot.Verdict     `json:"verdicts"`
-	Providers   []*snapshot.Provider   `json:"providers,omitempty"`
-	Ways        *reach.Table           `json:"ways,omitempty"`
+	Resolutions []*snapshot.Resolution `json:"resolutions"`         // DNS results for external names
+	Verdicts    []snapshot.Verdict     `json:"verdicts"`            // results of active health checks
+	Providers   []*snapshot.Provider   `json:"providers,omitempty"` // fetched identity providers
+	Ways        *reach.Table           `json:"ways,omitempty"`      // how this host reaches the pods
 	StateDir    string                 `json:"stateDir"`
-	LastGood    string                 `json:"lastGood"` // file
+	LastGood    string                 `json:"lastGood"` // path of the file with the last valid versions of broken objects
 	PluginDir   string                 `json:"pluginDir,omitempty"`
-	ACMEDir     string                 `json:"acmeDir,omitempty"` // "" if the daemon does not use the store
-	// Manifests are the daemon's folders. Objects are those of its last build, and known only within its process.
+	ACMEDir     string                 `json:"acmeDir,omitempty"` // "" if the daemon does not use the ACME certificate store
+	// Manifests are the daemon's manifest folders. Objects are the Kubernetes objects of its last build, and are set only inside the
+	// daemon's process.
 	Manifests []string           `json:"manifests,omitempty"`
 	Objects   *snapshot.Snapshot `json:"-"`
 
-	// Clusters and ClusterTestNetworks are those of Objects. A comparison of folders needs the endpoints of the other clusters.
+	// Clusters and ClusterTestNetworks are copied from Objects, because manifest folders do not contain the endpoints of other clusters.
 	Clusters            []*snapshot.Cluster `json:"clusters,omitempty"`
 	ClusterTestNetworks []netip.Prefix      `json:"clusterTestNetworks,omitempty"`
 
-	// IngressNginx and IngressClasses name the ConfigMaps that Options depend on, and Foresee gives the Options of other versions of them.
+	// IngressNginx and IngressClasses name the ConfigMaps that Options depend on. PreviewSettings computes the Options that would result
+	// from editing those ConfigMaps.
 	IngressNginx   config.IngressNginx   `json:"ingressNginx,omitzero"`
 	IngressClasses []config.IngressClass `json:"ingressClasses,omitempty"`
 	Foresee        Foresee               `json:"-"`
@@ -74,14 +81,15 @@ type Answer struct {
 	Problems []admin.Problem `json:"problems"`
 }
 
-// Moment is an Answer, and the objects that its pointers may point to.
+// DaemonState is the daemon's state at one point in time: the summary that it sends to clients, and the objects for nginx that
+// Applied.Pointers refers to.
 type Moment struct {
 	Answer Answer
 	State  luastate.State
 }
 
-// Handler answers GET /v1/applied with the Answer, and with ?pointer=… the one object as luastate.Redacted writes it:
-// private keys are hashes. With ?state it is all of them.
+// Handler serves GET /v1/applied. By default the response is an Applied. With ?pointer=NAME it is the pushed object of that name, and
+// with ?state it is all pushed objects. Private keys in objects are replaced by their hashes.
 func Handler(tell func(context.Context) (Moment, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		moment, err := tell(r.Context())
@@ -99,10 +107,11 @@ func Handler(tell func(context.Context) (Moment, error)) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(body) // a client that left needs no answer
+		_, _ = w.Write(body) // fails only if the client has disconnected
 	})
 }
 
+// selectObject returns a state that contains only the named object, or an empty state if s has no such object.
 func only(s luastate.State, pointer string) luastate.State {
 	if o := s.Find(pointer); o != nil {
 		return luastate.NewState(o)

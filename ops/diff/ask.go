@@ -13,7 +13,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Ask gets what the daemon that owns runtimeDir has applied.
+// FetchApplied requests the applied state from the daemon whose admin socket is in runtimeDir.
 func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
 	answer := Answer{Foresee: foreseeBy(runtimeDir)}
 	body, err := admin.AskApplied(ctx, runtimeDir, "")
@@ -26,8 +26,8 @@ func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
 	return answer, nil
 }
 
-// CompareRunning is Compare for the manifests of c, with the daemon and the proxy that run on this host. version is that of
-// this binary.
+// CompareRunning reports what would change if the daemon on this host served the manifest folders in cfg. version is the version of
+// this binary. If the daemon's version differs, the report warns that some differences may be due to that.
 func CompareRunning(ctx context.Context, a Answer, c config.Config, version string) (diffreport.Report, error) {
 	control := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket})
 	defer control.Close()
@@ -38,7 +38,8 @@ func CompareRunning(ctx context.Context, a Answer, c config.Config, version stri
 	return report, err
 }
 
-// running is the daemon and its proxy.
+// daemonClient implements Daemon from another process. It fetches objects through the daemon's admin socket, and checks regular
+// expressions through nginx's control socket.
 type running struct {
 	*luapush.Client
 	runtimeDir string

@@ -13,13 +13,17 @@ import (
 	"headgate/internal/textfile"
 )
 
-// object is one as luastate.Redacted writes it.
+// This file turns two versions of an object that is pushed to nginx (a host, an upstream, a certificate and so on) into the
+// "+", "-" and "~" lines of `headgate diff`. An object's name, such as "host/shop.test", is called its pointer.
+// luastate.Describe splits an object into parts, such as the paths of a host, and each part has a list of settings.
+
+// object is a pushed object in the JSON form that luastate.Redacted produces.
 type object struct {
 	Hash string          `json:"hash"`
 	Body json.RawMessage `json:"body"`
 }
 
-// objectOf gives nil for no body.
+// objectOf wraps a JSON body in an object. It returns nil if body is nil.
 func objectOf(body []byte) *object {
 	if body == nil {
 		return nil
@@ -27,6 +31,7 @@ func objectOf(body []byte) *object {
 	return &object{Body: body}
 }
 
+// parseObject extracts one object from a JSON map of pointers to objects. It returns nil if the JSON is invalid or lacks the pointer.
 func parseObject(text []byte, pointer string) *object {
 	var all map[string]*object
 	if err := json.Unmarshal(text, &all); err != nil {
@@ -35,7 +40,7 @@ func parseObject(text []byte, pointer string) *object {
 	return all[pointer]
 }
 
-// The kinds, in the order in which they are shown.
+// The kinds of object, as the report names them.
 const (
 	listenerKind    = "listener"
 	hostKind        = "host"
@@ -45,11 +50,13 @@ const (
 	settingKind     = "setting"
 )
 
+// kindRank returns the position of a kind in the report's sort order.
 func kindRank(kind string) int {
 	return slices.Index([]string{portKind, listenerKind, hostKind, sniKind, upstreamKind, certificateKind, settingKind}, kind)
 }
 
-// words names a pointer for people.
+// displayName converts a pointer to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
+// "shop/tls".
 func words(pointer string) (kind, name string) {
 	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(pointer, redact.Blank), "/")
 	kind = map[string]string{
@@ -61,6 +68,7 @@ func words(pointer string) (kind, name string) {
 	if address, is := strings.CutPrefix(pointer, luastate.PortPointer); is {
 		return portKind, address
 	}
+	// The key of a host can include a listener or an Ingress class. Show such a key in its readable form.
 	if host := model.ParseHostKey(name); kind == hostKind && host.Listener != "" || (kind == hostKind || kind == sniKind) && host.Class != "" {
 		name = host.String()
 	}
@@ -70,7 +78,8 @@ func words(pointer string) (kind, name string) {
 	return kind, printable(name)
 }
 
-// describe gives the parts of an object without its secrets, even if an older daemon has sent them; nil for none, and for one that cannot be read.
+// parts splits the object into its parts. It redacts secrets again, because an older daemon may have sent them. It returns nil if the
+// object is nil or cannot be decoded.
 func (o *object) describe(pointer string, references luastate.References) []luastate.Part {
 	if o == nil {
 		return nil
@@ -78,10 +87,11 @@ func (o *object) describe(pointer string, references luastate.References) []luas
 	return luastate.Describe(pointer, luastate.RedactedBody(pointer, o.Body), references)
 }
 
-// unknownFields stands where bodies differ in nothing that luastate.Describe knows.
+// unknownFields is the line shown when two bodies differ only in fields that luastate.Describe does not know.
 const unknownFields = "~ fields that this version of headgate does not know"
 
-// describe says what differs between two versions of an object, a line each; nil stands for none.
+// diffParts returns one line for each difference between two versions of an object. before is nil for a new object, and after is nil
+// for a removed object. The part without a name holds the settings of the object itself.
 func describe(before, after []luastate.Part) []string {
 	lines := []string{}
 	was := map[string]luastate.Part{}
@@ -121,7 +131,8 @@ func describe(before, after []luastate.Part) []string {
 	return lines
 }
 
-// order lists the parts whose order matters and that another version has, too.
+// commonPartOrder joins the names of the order-sensitive parts that also occur in others. Leaving out the rest ensures that adding or
+// removing a part does not count as reordering.
 func order(parts, others []luastate.Part) string {
 	there := map[string]bool{}
 	for _, part := range others {
@@ -136,7 +147,7 @@ func order(parts, others []luastate.Part) string {
 	return strings.Join(names, "\n")
 }
 
-// whole writes a part that is added or removed, with the settings that are not the default.
+// formatPart returns the line for an added or removed part, including its non-default settings.
 func whole(sign string, part luastate.Part) string {
 	var said []string
 	for _, s := range part.Settings {
@@ -150,18 +161,19 @@ func whole(sign string, part luastate.Part) string {
 	return sign + " " + part.Name + ": " + strings.Join(said, ", ")
 }
 
-// pair is a setting in two versions; empty in the one that lacks it.
+// settingChange holds the old and the new version of a setting. A version in which the setting does not exist is the zero value.
 type pair struct {
 	name          string
 	before, after filter.Setting
 }
 
-// hidden reports whether the versions differ only in what is not shown.
+// hidden reports whether the change cannot be displayed, because the value is secret or only a redacted piece of it differs.
 func (p pair) hidden() bool {
 	return p.after.Secret || redact.WithoutDigests(p.before.Value) == redact.WithoutDigests(p.after.Value)
 }
 
-// pairs gives the settings that differ, in the order of the later version.
+// changedSettings returns the settings that differ, in the order of after, followed by the removed settings. It skips a setting that
+// exists in only one version and has its default value there.
 func pairs(before, after filter.Settings) []pair {
 	was := map[string]filter.Setting{}
 	for _, s := range before {
@@ -188,7 +200,7 @@ func pairs(before, after filter.Settings) []pair {
 	return all
 }
 
-// differ writes a line for each setting that differs.
+// formatSettingLines returns a separate "+", "-" or "~" line for each setting that differs.
 func differ(before, after filter.Settings) []string {
 	var lines []string
 	for _, p := range pairs(before, after) {
@@ -206,7 +218,8 @@ func differ(before, after filter.Settings) []string {
 	return lines
 }
 
-// edits writes what changes within a part.
+// formatInlineChanges returns a phrase such as "proxy-buffering off -> on" for each setting that differs. The caller joins them into
+// the line of one part.
 func edits(before, after filter.Settings) []string {
 	var changes []string
 	for _, p := range pairs(before, after) {
@@ -219,7 +232,7 @@ func edits(before, after filter.Settings) []string {
 	return changes
 }
 
-// printable keeps what users wrote from playing with the terminal.
+// printable replaces control characters, so that text from manifests cannot send escape sequences to the terminal.
 func printable(text string) string {
 	return textfile.Printable(text, '\uFFFD')
 }

@@ -27,16 +27,18 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// Daemon is what can be asked while comparing.
+// Daemon gives a comparison access to the running daemon and its nginx. The daemon pushes hosts, upstreams and certificates to nginx
+// as JSON objects. An object's name, such as "host/shop.test", is called its pointer.
 type Daemon interface {
-	// Object gives one object of the daemon as luastate.Redacted writes it.
+	// Object returns the daemon's current version of an object, in the format of luastate.Redacted.
 	Object(ctx context.Context, pointer string) ([]byte, error)
-	// CheckRegexes has the proxy compile patterns: an error text or "" for each.
+	// CheckRegexes compiles the patterns in nginx. It maps each pattern to its error message, or to "" if it is valid.
 	CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error)
 }
 
-// Compare builds the folders as the daemon would, and compares the result with the applied state. An error means that nothing could be
-// compared, as when a folder cannot be read.
+// Compare builds the manifests in folders as the daemon would, and compares the result with the daemon's current state. Like the
+// daemon, it adds the plugins, the manifests stored by `headgate apply` and the ACME certificates. An error means that nothing could
+// be compared, for example because a folder cannot be read.
 func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (diffreport.Report, error) {
 	objects, err := read(a, folders, now)
 	if err != nil {
@@ -50,7 +52,7 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 		objects = applied.Over(objects)
 	}
 	if a.ACMEDir != "" {
-		if objects, err = acme.ReadOver(a.ACMEDir, objects); err != nil { // without them, all would seem to be removed
+		if objects, err = acme.ReadOver(a.ACMEDir, objects); err != nil { // otherwise all ACME certificates would be shown as removed
 			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
 	}
@@ -61,10 +63,12 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	return report, err
 }
 
+// compareObjects builds the Kubernetes objects in s, and returns the differences from the current state and the build result.
 func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (diffreport.Report, *compose.Result, error) {
 	report := diffreport.Report{Revision: a.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
+	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
 	objects.Resolutions = a.Resolutions
 	objects.Verdicts = a.Verdicts
 	objects.Providers = a.Providers
@@ -86,11 +90,13 @@ func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon 
 	return report, result, nil
 }
 
-// read takes the objects as the daemon would: with the times at which it first saw those that it knows.
+// readManifests loads the folders. It takes the time at which each object was first seen from the daemon's state directory, because
+// the older object wins a conflict.
 func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error) {
 	s, err := manifests.Read(manifests.Config{Folders: folders, StateDir: a.StateDir}, now)
 	if err != nil {
-		// Who may not read the daemon's folder compares anyway; only ties of age may differ.
+		// The user may lack permission to read the state directory. Continue without it: only conflicts that are decided by age can come out
+		// differently.
 		if s, err = manifests.Read(manifests.Config{Folders: folders}, now); err != nil {
 			return nil, err
 		}
@@ -98,12 +104,12 @@ func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error)
 	return s, nil
 }
 
-// comparison is one Compare.
+// comparison holds the state of one call to Compare.
 type comparison struct {
 	answer Answer
 	daemon Daemon
 	report *diffreport.Report
-	// fetched counts the questions for objects.
+	// fetchCount is the number of calls to fetchObject so far.
 	fetched int
 }
 
@@ -111,17 +117,19 @@ func (c *comparison) note(format string, args ...any) {
 	c.report.Notes = append(c.report.Notes, fmt.Sprintf(format, args...))
 }
 
+// build computes the routing model for s with the daemon's options. It adds a note to the report for each input that it cannot reproduce.
 func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	ofConfigMap := c.useConfigMap(ctx, s)
 	options := c.answer.Options.Options
 	options.ProfileName = nginxconf.ProfileName
-	options.Addresses.ByStatus = false // as it will be once the status is written
+	options.Addresses.ByStatus = false // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
 	if c.answer.Ways != nil {
 		builder.UseWays(c.answer.Ways, nil)
 	}
+	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
 	kept, err := lastgood.Read(c.answer.LastGood)
-	if errors.Is(err, fs.ErrPermission) { // the daemon reports on a damaged one
+	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
 		c.note("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	kept.Leases = c.answer.Leases
@@ -132,6 +140,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	builder.RefusePorts(c.answer.RefusedPorts)
 	builder.ReportTakenUDP(c.answer.TakenUDP)
 	result := builder.Build(s, now)
+	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
 		verdicts, err := c.daemon.CheckRegexes(ctx, unknown)
 		if err != nil {
@@ -158,6 +167,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	return assemble.WithProblems(result, ofConfigMap)
 }
 
+// desiredState renders nginx.conf and encodes the objects to push. It never shrinks nginx's shared memory below its current size.
 func (c *comparison) desired(result *compose.Result) (plan.Desired, error) {
 	size := max(result.Model.Settings.StateMemoryBytes, c.answer.StateBytes)
 	sized := *result.Model
@@ -178,11 +188,12 @@ func (c *comparison) applied() plan.Applied {
 	}
 }
 
+// reportReloads adds each reason for an nginx reload to the report, with details such as the listeners that change.
 func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 	for _, reason := range p.Reload {
 		detail := ""
 		switch reason {
-		case plan.NewProfile:
+		case plan.NewProfile: // a profile is a set of proxy settings that must be written into nginx.conf
 			var names []string
 			for name, hash := range d.Config.Profiles {
 				if c.answer.Config.Profiles[name] != hash {
@@ -204,13 +215,14 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 			detail = strings.Join(changes(c.answer.Config.Listeners, d.Config.Listeners), ", ")
 		case plan.Resize:
 			detail = fmt.Sprintf("%d MiB to %d MiB", d.StateBytes>>20, p.StateBytes>>20)
-		default: // the reason says it all
+		default: // the other reasons need no details
 		}
 		c.report.Reloads = append(c.report.Reloads, diffreport.Reload{Reason: reason, Detail: detail})
 	}
 }
 
-// pushes turns pointers into objects with words.
+// reportPushes adds a readable description of each added, edited and removed object to the report. It skips pages (separately pushed
+// pieces of a host's rules), because they are described with their host.
 func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.State, references luastate.References) {
 	bodies := bodiesOf(desired)
 	for _, p := range d.Set {
@@ -251,10 +263,11 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 	})
 }
 
-// mostFetched bounds the objects that are fetched from the daemon, because each costs a request.
+// maxFetchedObjects limits how many objects are fetched from the daemon, because each costs a request.
 const mostFetched = 500
 
-// fetch gets the daemon's version of an object; nil when it has another one by now, or none.
+// fetchObject returns the daemon's version of an object. It returns nil if the limit is reached, the request fails, or the object has
+// been removed or no longer has the given hash.
 func (c *comparison) fetch(ctx context.Context, pointer, hash string) *object {
 	if c.fetched++; c.fetched > mostFetched {
 		if c.fetched == mostFetched+1 {
@@ -295,10 +308,13 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 	}
 }
 
+// reportProblems adds the problems that would appear and disappear to the report. A problem that only the daemon can detect is not
+// reported as gone merely because this build did not find it.
 func (c *comparison) problems(now []problem.Problem, orders []claim.Order) {
 	want := map[admin.Problem]admin.Problem{}
 	for _, p := range now {
-		if told := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace { // the daemon tells of the order instead
+		// Skip problems of certificates issued through ACME. The daemon reports those as problems of the ACME order.
+		if told := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace {
 			want[identity(told)] = told
 		}
 	}
@@ -312,7 +328,7 @@ func (c *comparison) problems(now []problem.Problem, orders []claim.Order) {
 	c.report.Problems.Gone = missing(have, want)
 }
 
-// noteOrders names the certificates that are missing: what they change cannot be shown yet.
+// notePendingCertificates adds a note that lists the certificates which ACME has not issued yet, because their effect cannot be shown.
 func (c *comparison) noteOrders(s *snapshot.Snapshot, orders []claim.Order) {
 	secrets, _ := snapshot.KindNamed("Secret")
 	var names []string
@@ -326,7 +342,8 @@ func (c *comparison) noteOrders(s *snapshot.Snapshot, orders []claim.Order) {
 	}
 }
 
-// identity leaves out a manifest's location unless the problem has no object, so that the same problem matches in another folder.
+// problemKey returns the key by which problems are matched. It drops the file and line, so that the same problem matches in another
+// folder. A problem without an object name keeps them, because nothing else identifies it.
 func identity(p admin.Problem) admin.Problem {
 	if p.Name != "" {
 		p.Origin = ""
@@ -334,7 +351,7 @@ func identity(p admin.Problem) admin.Problem {
 	return p
 }
 
-// missing are those of a that b lacks, in order.
+// subtractProblems returns the problems that are in a but not in b, sorted.
 func missing(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 	list := []admin.Problem{}
 	for key, p := range a {
@@ -346,7 +363,7 @@ func missing(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 	return list
 }
 
-// changes are "+ x" and "- y" between two lists.
+// diffLists returns a line "+ x" for each added item and "- y" for each removed item.
 func changes(before, after []string) []string {
 	var lines []string
 	add := func(sign string, these, others []string) {

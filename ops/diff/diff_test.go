@@ -31,7 +31,8 @@ import (
 
 var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 
-// daemon is one that has applied a folder, asked over the wire.
+// fakeDaemon is a Daemon that has applied a folder of manifests. Its responses go through the real HTTP handler and JSON encoding. The
+// tests edit the manifests and check what Compare reports.
 type daemon struct {
 	t       *testing.T
 	moment  Moment
@@ -60,7 +61,7 @@ func (d *daemon) get(path string) []byte {
 	return w.Body.Bytes()
 }
 
-// answer is what arrives at the caller.
+// fetchApplied returns the daemon's applied state as a client decodes it.
 func (d *daemon) answer() Answer {
 	d.t.Helper()
 	var a Answer
@@ -70,7 +71,7 @@ func (d *daemon) answer() Answer {
 	return a
 }
 
-// serves makes a daemon that has applied the folder.
+// newFakeDaemon returns a daemon that has applied the manifests in folder, at revision 7.
 func serves(t *testing.T, folder string) *daemon {
 	t.Helper()
 	c := config.Default()
@@ -105,6 +106,8 @@ func serves(t *testing.T, folder string) *daemon {
 	return &daemon{t: t, moment: Moment{Answer: a, State: state}}
 }
 
+// shopManifests are the manifests that the daemon starts with. The path /gone points to a missing Service, so that there is one
+// problem from the start.
 const site = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -130,6 +133,7 @@ ports: [{name: "", port: 8080}]
 endpoints: [{addresses: [192.0.2.10]}]
 `
 
+// writeManifests writes text to site.yaml in a new temporary folder, and returns the folder.
 func folder(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -148,7 +152,7 @@ func compare(t *testing.T, d *daemon, text string) diffreport.Report {
 	return report
 }
 
-// outline lists the changes and problems of a report, so that a case can name several in one string.
+// formatReport renders the changes and problems of a report as text, so that a test can match several lines with one string.
 func outline(r diffreport.Report) string {
 	var lines []string
 	for _, c := range r.Pushes {
@@ -164,7 +168,8 @@ func outline(r diffreport.Report) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// TestTheSameIsNothing also proves that all that matters crosses the wire.
+// TestUnchangedManifestsGiveEmptyReport also shows that the build inputs survive JSON encoding, because a lost input would cause a
+// difference.
 func TestTheSameIsNothing(t *testing.T) {
 	report := compare(t, serves(t, folder(t, site)), site)
 	if !report.Empty() || report.Revision != 7 || len(report.Notes) > 0 {
@@ -172,6 +177,7 @@ func TestTheSameIsNothing(t *testing.T) {
 	}
 }
 
+// TestReportDescribesEdits makes one edit to the manifests per case and looks for its description. None of the edits may reload nginx.
 func TestWords(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(string) string
@@ -227,7 +233,8 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestWordsOfAuthors: an edit stands in the difference as its author wrote it.
+// TestReportUsesAnnotationNames checks that the report shows a new annotation with the name and value that the user wrote. The
+// headgate.io annotations are added to the Service, and the others to the Ingress.
 func TestWordsOfAuthors(t *testing.T) {
 	for annotation, want := range map[string]string{
 		`enable-access-log: "false"`:                 "    ~ path prefix /: enable-access-log true -> false\n",
@@ -254,7 +261,8 @@ func TestWordsOfAuthors(t *testing.T) {
 	}
 }
 
-// TestReloads: nothing in manifests asks for a profile of its own yet, so the daemon is made to lack what they need.
+// TestReloadReasons checks the reason and detail that are reported for an nginx reload. Each case leaves the manifests alone and
+// alters the daemon's state so that exactly one reason applies.
 func TestReloads(t *testing.T) {
 	for reason, c := range map[plan.Reason]struct {
 		change func(*daemon)
@@ -283,6 +291,8 @@ func TestReloads(t *testing.T) {
 	}
 }
 
+// TestNotes checks the notes about an incomplete comparison: the daemon has applied nothing, nginx cannot check regular expressions,
+// and an ExternalName is unresolved.
 func TestNotes(t *testing.T) {
 	d := serves(t, folder(t, site))
 	d.moment.Answer.Known = false
@@ -302,6 +312,7 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 			t.Errorf("%q is not noted:\n%s", want, got)
 		}
 	}
+	// Once the daemon has resolved the name, its note disappears.
 	d.moment.Answer.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
 	report = compare(t, d, text)
 	if strings.Contains(strings.Join(report.Notes, "\n"), "api.example.com") {
@@ -309,18 +320,19 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 	}
 }
 
-// TestObjectsThatMovedOn: another version of an object than the one that was compared has no words.
+// TestObjectChangedDuringComparison checks that an edit is reported without details if the daemon no longer has the old version of the
+// object.
 func TestObjectsThatMovedOn(t *testing.T) {
 	d := serves(t, folder(t, site))
 	a := d.answer()
-	d.moment.State = luastate.State{} // it has built again since
+	d.moment.State = luastate.State{} // simulates a rebuild after the applied state was fetched
 	report, err := Compare(t.Context(), a, []string{folder(t, strings.Replace(site, "192.0.2.10", "192.0.2.11", 1))}, d, now)
 	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != diffreport.Edit || len(report.Pushes[0].Details) > 0 {
 		t.Errorf("%+v, %v", report.Pushes, err)
 	}
 }
 
-// TestManyChanges: the daemon is not asked for thousands of objects.
+// TestManyChanges checks that all changes are listed, but that only a limited number of objects is fetched from the daemon for details.
 func TestManyChanges(t *testing.T) {
 	d := serves(t, folder(t, site))
 	for i := range 2 * mostFetched {
@@ -347,7 +359,8 @@ func TestHandlerRefuses(t *testing.T) {
 	}
 }
 
-// TestNoKeyLeaves looks at all that the daemon reports on a certificate.
+// TestHandlerNeverSendsPrivateKeys checks that no response contains a certificate's private key, even if the certificate object is
+// malformed (cert/shop/odd). "c2VjcmV0" is "secret" in base64.
 func TestNoKeyLeaves(t *testing.T) {
 	d := serves(t, folder(t, site))
 	const key = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n"
@@ -371,14 +384,16 @@ func TestProblemsOfAnotherFolder(t *testing.T) {
 	q := p
 	q.Origin = "b.yaml:9"
 	if identity(p) != identity(q) {
-		t.Error("one problem in another file must be the same")
+		t.Error("moving an object to another file changed the key of its problem")
 	}
 	p.Name, q.Name = "", ""
 	if identity(p) == identity(q) {
-		t.Error("where there is no name, the place is all there is")
+		t.Error("problems without an object name must be distinguished by file and line")
 	}
 }
 
+// FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters, and that comparing an
+// object with itself gives only the fallback line unknownFields.
 func FuzzDescribe(f *testing.F) {
 	f.Add("host/a", `{"host/a":{"hash":"h","body":{"exact":{"/a":1},"prefix":{"":9},"regex":[["^/x",1],[1]],"routes":[{"backends":["u"],"weights":[1]}]}}}`)
 	f.Add("upstream/a", `{"upstream/a":{"hash":"h","body":{"peers":["1"],"weights":[3,4],"draining":["2"]}}}`)

@@ -15,7 +15,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Effective is how the daemon would build and render with another version of the ConfigMap of ingress-nginx.
+// EffectiveSettings are the settings that the daemon would use after an edit to its ingress-nginx-style ConfigMap. That ConfigMap
+// holds global settings, so a diff must apply it before it builds the other manifests.
 type Effective struct {
 	Options  Options           `json:"options"`
 	Layout   nginxconf.Layout  `json:"layout"`
@@ -24,10 +25,11 @@ type Effective struct {
 	Changed []string `json:"changed"`
 }
 
-// Foresee gives the Effective of configmap.Inputs. Only the daemon can, because it knows its file, its proxy and the last good values.
+// PreviewSettings computes the settings that would result from the ConfigMaps in a snapshot, without applying them. The computation
+// runs in the daemon, because it depends on the daemon's configuration file, its nginx and the last valid values.
 type Foresee func(context.Context, *snapshot.Snapshot) (Effective, error)
 
-// ServeHTTP answers POST /v1/applied.
+// ServeHTTP serves POST /v1/applied. The request carries the ConfigMaps, and the response is the EffectiveSettings.
 func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const mostBytes = 16 << 20
 	var sent struct {
@@ -48,9 +50,10 @@ func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(e) // a client that left needs no answer
+	_ = json.NewEncoder(w).Encode(e) // fails only if the client has disconnected
 }
 
+// remotePreview returns a PreviewSettings that calls the daemon through its admin socket in runtimeDir.
 func foreseeBy(runtimeDir string) Foresee {
 	return func(ctx context.Context, inputs *snapshot.Snapshot) (e Effective, err error) {
 		body, err := admin.Send(ctx, runtimeDir, admin.Request{Method: http.MethodPost, Path: "/v1/applied", Body: inputs})
@@ -64,7 +67,8 @@ func foreseeBy(runtimeDir string) Foresee {
 	}
 }
 
-// useConfigMap has the comparison build with the ConfigMap in s, and returns the problems of that one.
+// useConfigMap replaces the comparison's build options and nginx layout with the ones that result from the ConfigMaps in s. It returns
+// the problems found in those ConfigMaps.
 func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
 	a := &c.answer
 	file := config.Config{Compat: config.Compat{IngressNginx: a.IngressNginx}, IngressClasses: a.IngressClasses}
@@ -78,6 +82,7 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 		c.note("ConfigMap %s is not compared: %v", names, err)
 		return nil
 	}
+	// These addresses do not depend on the ConfigMaps, so keep the daemon's current values.
 	e.Options.OwnAddresses = a.Options.OwnAddresses
 	e.Options.APIServers = a.Options.APIServers
 	a.Options = e.Options

@@ -11,7 +11,10 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// addValidRoutes adds the routes that the daemon would fall back to. Its file has only those that are invalid already.
+// addValidRoutes adds the Gateway API routes that are currently valid to lastGood.
+//
+// When an edit makes a route invalid, the daemon keeps serving the route's last valid rules, and the diff must predict that. The
+// daemon's last-good file is not enough, because it only covers routes that are already invalid.
 func (c *comparison) addValidRoutes(kept *snapshot.Kept, now time.Time) {
 	served, err := servedObjects(c.answer, now)
 	if err != nil {
@@ -35,6 +38,8 @@ func validRoutes[T snapshot.Object](routes []T, kind string, invalid map[claim.K
 	return slices.DeleteFunc(slices.Clone(routes), func(o T) bool { return invalid[claim.Key{Kind: kind, Key: o.Metadata().Key}] })
 }
 
+// servedObjects returns the Kubernetes objects that the daemon currently serves. Inside the daemon they are in memory. Another process
+// reads them from the daemon's manifest folders and from the store of `headgate apply`.
 func servedObjects(a Answer, now time.Time) (s *snapshot.Snapshot, err error) {
 	if a.Objects != nil {
 		return a.Objects, nil

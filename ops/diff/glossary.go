@@ -7,17 +7,20 @@ import (
 	"headgate/gateway/model"
 )
 
-// Glossary describes pushed objects in the words of `headgate diff`. It holds what those objects only name.
+// Glossary holds the definitions needed to describe the objects that the daemon pushes to nginx. Those objects refer to some settings
+// only by ID. For example, a route names its profile (a set of proxy settings in nginx.conf), and the glossary lets `headgate diff`
+// print "proxy-buffering on" instead of that name.
 type Glossary struct {
-	Default    model.Profile
+	Default    model.Profile // used by routes that name no profile
 	Profiles   []model.Profile
-	Identities []Identity
+	Identities []Identity // settings for TLS connections to backends
 	FastCGI    []*model.FastCGI
-	// DefaultBody is the limit of request bodies where no annotation sets one.
+	// DefaultBody is the maximum size of a request body in bytes, unless an annotation overrides it.
 	DefaultBody int64
 }
 
-// References are for one goroutine. clients returns the body of a list of client addresses, or nil.
+// References returns the lookup functions that luastate.Describe needs. They share a cache and are not safe for concurrent use.
+// clients must return the JSON of the named list of client IP ranges, or nil if it is unknown.
 func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
 	p := profiles{
 		all: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
@@ -35,13 +38,14 @@ func (g *Glossary) References(clients func(pointer string) []byte) luastate.Refe
 	return luastate.References{Profile: p.describe, Clients: clients, MaxBody: g.Default.BodyClass.Bytes(), DefaultBody: g.DefaultBody}
 }
 
-// ChangeOf names the object under a pointer, without details.
+// ChangeOf returns a report entry without details for a pushed object. pointer is the object's name, such as "host/shop.test".
 func ChangeOf(action diffreport.Action, pointer string) diffreport.Change {
 	kind, name := words(pointer)
 	return diffreport.Change{Action: action, Kind: kind, Name: name, Details: []string{}}
 }
 
-// Details says what differs between two bodies of an object, a line each, without secrets. nil stands for no object.
+// Details returns one line for each difference between two JSON bodies of an object, with secrets redacted. before is nil for a new
+// object, and after is nil for a removed object.
 func Details(pointer string, before, after []byte, references luastate.References) []string {
 	return describe(objectOf(before).describe(pointer, references), objectOf(after).describe(pointer, references))
 }

@@ -11,12 +11,14 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Compare is like the function Compare, for use inside the daemon. It also returns the build.
+// Compare reports what would change if the daemon served the given objects, and also returns the result of building them. Unlike the
+// package-level Compare, it runs inside the daemon and reads the current state from memory.
 func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (diffreport.Report, *compose.Result, error) {
 	return compareObjects(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
 }
 
-// inside is the Daemon as it sees itself.
+// inProcessDaemon implements Daemon inside the daemon's own process. It looks objects up in state, and uses the embedded client to
+// have nginx check regular expressions.
 type inside struct {
 	*luapush.Client
 	state luastate.State

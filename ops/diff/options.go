@@ -11,20 +11,21 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// Options are compose.Options that can be sent: the function in them is the same on both sides.
+// Options wraps the daemon's build options so that they can be sent to `headgate diff` as JSON. The function ProfileName is not sent,
+// because the receiver has the same function and sets it again.
 type Options struct {
 	compose.Options
 }
 
-// sentOptions is the JSON form of Options. The fields of the source of Ingresses are at its top level, where commands and daemons
-// of older releases have them.
+// optionsJSON is the JSON form of Options. Options.Sources is a list of interface values, which JSON cannot decode, so each type of
+// source has its own field here. ingress.Source is embedded because older releases expect its fields at the top level.
 type sentOptions struct {
 	compose.Options
 	ingress.Source
 	LoadBalancers *services.LoadBalancers `json:"LoadBalancers,omitempty"`
 	PortMaps      *services.PortMaps      `json:"PortMaps,omitempty"`
 	GatewayAPI    *gatewayapi.Source      `json:"GatewayAPI,omitempty"`
-	// These hide the fields of compose.Options that JSON cannot carry.
+	// These fields are always nil. They shadow the fields of compose.Options that cannot be represented in JSON.
 	Sources     *struct{} `json:"Sources,omitempty"`
 	ProfileName *struct{} `json:"ProfileName,omitempty"`
 }

@@ -12,7 +12,8 @@ import (
 
 const portKind = "port"
 
-// PortChanges lists the TCP and UDP ports that differ. Their peers are those of upstreams, which are compared by themselves.
+// PortChanges lists the TCP and UDP ports that are added, edited or removed. It ignores their endpoints, which are reported as changes
+// to upstreams.
 func PortChanges(before, after []*model.Stream) []diffreport.Change {
 	old := describePorts(before)
 	next := describePorts(after)
@@ -34,13 +35,16 @@ func PortChanges(before, after []*model.Stream) []diffreport.Change {
 	return list
 }
 
+// describePorts maps the display name of each port to lines that describe its owner, targets, forwarding method and features. Two
+// versions of a port are compared by these lines.
 func describePorts(streams []*model.Stream) map[string][]string {
 	facts := make(map[string][]string, len(streams))
 	for _, s := range streams {
 		owner := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name)
 		name := services.URL(s)
 		lines := slices.Concat([]string{owner}, services.Targets(s), []string{"method: " + string(services.WayOf(s))}, services.Features(s))
-		if len(s.ServerNames) > 0 { // the first name may change, too
+		// A stream that is selected by TLS server name is identified by its address and owner, because any of its server names may change.
+		if len(s.ServerNames) > 0 {
 			name = fmt.Sprintf("%s://%s %s", s.Transport, s.Address, owner)
 		}
 		for _, host := range s.ServerNames {

@@ -18,8 +18,9 @@ import (
 	"headgate/gateway/redact"
 )
 
-// references resolve what pushed objects refer to: profiles of nginx.conf, and lists of client addresses. These are named by a hash of their
-// content, so one set serves both sides of a comparison.
+// references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a
+// profile (a set of proxy settings in nginx.conf) or to a list of client IP ranges. IDs are derived from the content, so one lookup
+// table serves both the old and the new state.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		Default: defaults, DefaultBody: c.answer.Options.DefaultMaxBodyBytes,
@@ -28,6 +29,7 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		FastCGI:    slices.Concat(c.answer.Config.FastCGI, desired.Config.FastCGI),
 	}
 	lists := bodiesOf(desired.State)
+	// A list that exists only in the old state is fetched from the daemon, once.
 	clients := func(pointer string) []byte {
 		body, known := lists[pointer]
 		if !known {
@@ -41,10 +43,10 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 	return glossary.References(clients)
 }
 
-// Identity is a model.Identity without its secrets.
+// Identity holds the settings for TLS connections to a backend (the proxy-ssl-* annotations). It is a model.Identity without its secrets.
 type Identity struct {
 	ID model.IdentityID `json:"id"`
-	// Content tells the certificate and the authorities apart from others.
+	// Content is a short hash of the client certificate and the CA certificates, which shows when they change.
 	Content    string         `json:"content"`
 	Verify     bool           `json:"verify,omitempty"`
 	Depth      uint8          `json:"depth,omitempty"`
@@ -54,7 +56,7 @@ type Identity struct {
 	Ciphers    string         `json:"ciphers,omitempty"`
 }
 
-// Identities leave the keys out.
+// Identities converts the model's identities to a form without private keys, which may be sent out of the daemon.
 func Identities(all []*model.Identity) []Identity {
 	var public []Identity
 	for _, i := range all {
@@ -67,14 +69,16 @@ func Identities(all []*model.Identity) []Identity {
 	return public
 }
 
-// profiles describe those of nginx.conf by the annotations that ask for them.
+// profileDescriber translates profiles back into the annotations that produce them.
 type profiles struct {
-	all        map[string]model.Profile
+	all        map[string]model.Profile // the default profile has the name ""
 	identities map[model.IdentityID]Identity
 	fastCGI    map[model.FastCGIID]*model.FastCGI
 	cache      map[string]filter.Settings
 }
 
+// describe returns the settings of the named profile, and marks each that has the same value in the default profile. For an unknown
+// profile it returns only the name.
 func (p profiles) describe(name string) filter.Settings {
 	if settings, known := p.cache[name]; known {
 		return settings
@@ -92,8 +96,9 @@ func (p profiles) describe(name string) filter.Settings {
 	return settings
 }
 
-// words list the same names for every profile. What is left out follows from other annotations: the cap of bodies, that there is
-// an upstream-vhost, and how long clients may pause.
+// listSettings returns the same settings in the same order for every profile, so that two lists can be compared by index. Unset fields
+// are shown with their default values. It omits fields that are derived from annotations shown elsewhere: the body size limit, whether
+// upstream-vhost is set, and the client timeouts.
 func (p profiles) words(of model.Profile) filter.Settings {
 	protocol := strings.ToUpper(string(cmp.Or(of.Protocol, model.ProtocolHTTP)))
 	if of.Protocol == model.ProtocolFastCGI {
@@ -128,6 +133,7 @@ func (p profiles) words(of model.Profile) filter.Settings {
 	return append(append(settings, p.identity(of.Identity)...), p.parameters(of.FastCGI)...)
 }
 
+// compression returns the value of the compress annotation that produces this profile, or "" if the annotation is not set.
 func compression(of model.Profile) string {
 	switch {
 	case of.NoBrotli:
@@ -141,7 +147,7 @@ func compression(of model.Profile) string {
 func (p profiles) identity(id model.IdentityID) filter.Settings {
 	i, known := p.identities[id]
 	if !known {
-		i.Content = string(id) // an older daemon does not say more
+		i.Content = string(id) // an older daemon sends only the ID
 	}
 	secret := i.Content
 	if secret != "" {
@@ -158,6 +164,7 @@ func (p profiles) identity(id model.IdentityID) filter.Settings {
 	}
 }
 
+// fastCGISettings returns the FastCGI index and parameters, with sensitive values replaced by digests.
 func (p profiles) parameters(id model.FastCGIID) filter.Settings {
 	f := p.fastCGI[id]
 	if f == nil {
