@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// TestMoment: what is told is what the proxy has, and belongs to whoever asked.
+// TestMoment checks that Loop.Moment returns the state that the fake nginx really has, and that the result is a copy.
+// "a b" lists the Ingresses to serve. Pointers maps the name of each object in nginx to its hash.
 func TestMoment(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a b")
@@ -20,7 +21,7 @@ func TestMoment(t *testing.T) {
 			t.Fatal(err)
 		}
 		if d := cmp.Diff(w.nginx.dict.pointers, m.Applied.Pointers); d != "" {
-			t.Errorf("pointers (-proxy +told):\n%s", d)
+			t.Errorf("pointers (-proxy +returned):\n%s", d)
 		}
 		if !m.Applied.Known || m.Applied.Revision != 1 || m.Applied.Config.Text != nil || m.Applied.Config.Generation == "" {
 			t.Errorf("applied %+v", m.Applied)
@@ -32,6 +33,7 @@ func TestMoment(t *testing.T) {
 		if d := cmp.Diff(m.Applied.Pointers, told); d != "" {
 			t.Errorf("objects (-pointers +bodies):\n%s", d)
 		}
+		// Emptying the copy must not affect the loop: adding an Ingress still takes just one push.
 		maps.DeleteFunc(m.Applied.Pointers, func(string, string) bool { return true })
 		w.follow("a b c", "push")
 	})

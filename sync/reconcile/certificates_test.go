@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// expiringBuilder announces one moment at which a certificate runs out, and counts the builds from then on.
+// expiringBuilder reports in each build that a certificate expires at a fixed time, and counts the builds after that time.
 type expiringBuilder struct {
 	*fakeBuilder
 	at          time.Time
@@ -25,6 +25,7 @@ func (b *expiringBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 	return r
 }
 
+// The expiry must trigger exactly one build, although no object changes, so that a hostname can switch to another certificate.
 func TestTheLoopBuildsOnceWhenACertificateRunsOut(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		builder := &expiringBuilder{fakeBuilder: w.builder, at: time.Now().Add(time.Minute)}

@@ -13,12 +13,13 @@ import (
 	"headgate/internal/sorted"
 )
 
+// fakeChecker is a health checker whose results ("verdicts") the test sets.
 type fakeChecker struct {
 	changed chan struct{}
 	mu      sync.Mutex
 	wanted  []*compose.Check
 	known   []snapshot.Verdict
-	delayed []string
+	delayed []string // namespaces whose checks run late
 }
 
 func (c *fakeChecker) Delayed() []string { return c.delayed }
@@ -37,7 +38,7 @@ func (c *fakeChecker) Verdicts() []snapshot.Verdict {
 	return c.known
 }
 
-// checkedBuilder asks for a check of each host, and makes another host of each verdict.
+// healthCheckBuilder requests a health check for each virtual host. It makes each verdict visible by adding a host "z-down-<upstream>".
 type checkedBuilder struct{ *fakeBuilder }
 
 func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
@@ -51,7 +52,8 @@ func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resu
 	return r
 }
 
-// TestVerdictsReachTheProxy: what a build wants checked is checked, and a verdict is served without any change of the source.
+// TestVerdictsReachTheProxy checks that the loop passes a build's health checks to the checker, and that a new verdict is pushed to
+// nginx although no Kubernetes object has changed.
 func TestVerdictsReachTheProxy(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		c := &fakeChecker{changed: make(chan struct{}, 1)}
@@ -68,11 +70,12 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 		w.want("a z-down-a", "push")
 		m, err := w.loop.Moment(t.Context())
 		if err != nil || len(m.Verdicts) != 1 {
-			t.Errorf("told %v, %v", m.Verdicts, err)
+			t.Errorf("the loop reports the verdicts %v, %v", m.Verdicts, err)
 		}
 	})
 }
 
+// Only slow/web must get a warning, and only one: it has health checks, and its namespace is delayed.
 func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	s := &snapshot.Snapshot{}
 	for _, key := range []snapshot.Key{{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"}} {

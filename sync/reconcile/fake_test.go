@@ -27,13 +27,13 @@ import (
 	"headgate/sync/nginx/statelog"
 )
 
-// fakeNginx is a proxy that keeps state: a process with a configuration, and a shared dict behind a
-// control socket. It answers as the contract says.
+// fakeNginx simulates nginx for the control loop. It has a configuration, whose ID is called the generation, and a shared dict that
+// receives pushes of routes and endpoints. Tests set its fields to inject faults.
 type fakeNginx struct {
 	mu      sync.Mutex
 	changed chan struct{}
 	logPath string // the state log that it loads
-	// external refuses to be started by Apply or Resume.
+	// external simulates an nginx that systemd runs, which Apply and Resume cannot start.
 	external bool
 
 	running    bool
@@ -41,34 +41,34 @@ type fakeNginx struct {
 	files      []nginxproc.File // of the configuration that was applied last
 	generation string
 	luaBuild   string
-	capacity   int64
+	capacity   int64 // size of the dict in bytes
 	boots      int
 	dict       dict
-	pusher     string
-	busy       string
-	noMemory   bool // refuse every push
-	deaf       bool // the control socket does not answer
-	gone       bool // its file was removed, too; external
-	late       int  // after a reload, this many answers come from workers of the load before
-	staying    int  // after a reload, so many answers tell of a worker of the load before that takes connections
+	pusher     string // the daemon that pushed last
+	busy       string // if set, this other daemon holds the push lock
+	noMemory   bool   // reject every push as out of memory
+	deaf       bool   // the control socket does not respond
+	gone       bool   // the control socket's file was deleted
+	late       int    // after a reload, this many responses still come from an old worker
+	staying    int    // after a reload, this many responses list an old worker as still active
 	before     luapush.State
-	draining   int  // loads of the configuration with connections that last
-	lasting    bool // each reload leaves one more
-	loseAcks   int  // this many pushes are done and not answered
+	draining   int  // number of old configurations that still have connections
+	lasting    bool // each reload increases draining
+	loseAcks   int  // this many pushes are applied, but their response is lost
 
-	refuse map[string]string // text in nginx.conf → complaint of nginx -t
-	broken string            // a reload to a text with this does not come up
-	slow   time.Duration     // what nginx -t takes when nothing is loaded
-	pair   []string          // nginx -t accepts each of these texts, and not all together
+	refuse map[string]string // text in nginx.conf → error message of nginx -t
+	broken string            // an nginx.conf with this text passes nginx -t, but fails to load
+	slow   time.Duration     // how long Test takes
+	pair   []string          // nginx -t accepts each of these texts, but not all of them together
 
 	reloads, tests, listings int
-	events                   []string
+	events                   []string // "reload", "failed reload" or "push"
 	pushes                   []time.Time
 }
 
 type dict struct {
-	pointers map[string]string
-	bodies   map[string]string
+	pointers map[string]string // object name → hash
+	bodies   map[string]string // hash → JSON
 	revision uint64
 }
 
@@ -121,7 +121,7 @@ func (n *fakeNginx) fresh() {
 	if _, err := os.Stat(n.logPath); err != nil {
 		return
 	}
-	l, _ := statelog.Open(statelog.Config{Path: n.logPath}) // locked by the daemon: only read
+	l, _ := statelog.Open(statelog.Config{Path: n.logPath}) // the daemon holds the lock, so this only reads
 	defer func() { _ = l.Close() }()
 	n.dict.revision = l.Revision()
 	pointers, bodies := l.Held()
@@ -222,7 +222,7 @@ func (n *fakeNginx) kill() {
 	}
 }
 
-// session is the control socket as one daemon sees it.
+// fakeControlClient is one daemon's client for the control socket of a fakeNginx.
 type session struct {
 	*fakeNginx
 	name string
@@ -323,7 +323,7 @@ func (s session) Push(_ context.Context, p luapush.Push) (uint64, error) {
 	return p.Revision, nil
 }
 
-// size of the dict after records, in a measure of its own.
+// sizeAfter roughly estimates the size of the dict after adding the records.
 func (s session) size(records []luastate.Record) int64 {
 	var n int64
 	for _, b := range s.dict.bodies {
@@ -335,19 +335,22 @@ func (s session) size(records []luastate.Record) int64 {
 	return n
 }
 
-// fakeBuilder makes a host of each Ingress. The name says what is special: "big-…" has a profile of
-// its own, "regex(…)" a regular expression, "keep-…" a certificate whose Secret is broken.
+// fakeBuilder turns each Ingress into a virtual host of the same name. The name's prefix selects special behaviour:
+//   - "big-16m", "big-256m" and "buffered" need their own profile (a set of nginx settings), and so a reload.
+//   - "tls-" needs a profile with TLS to the backend. With "tls-lost", the model lacks the TLS identity.
+//   - "regex" uses the name as a regular expression, which nginx must validate.
+//   - "cert-X" has a valid certificate. "keep-X" has the same certificate with an invalid Secret.
 type fakeBuilder struct {
 	hostTLS   model.HostTLS
 	settings  model.Settings
 	listeners []model.Listener
-	verdicts  map[string]string
-	mu        *sync.Mutex // guards rejected, and upstreams and profiles beside a real proxy; also of the builders that a change of the configuration makes of this one
+	verdicts  map[string]string // regular expression → compile error
+	mu        *sync.Mutex       // guards rejected, upstreams and profiles; shared by copies of the builder
 	rejected  map[string]string
 	builds    int
 	names     []string                 // ExternalNames
-	upstreams map[string]string        // host → name of the Service that it goes to, of one peer
-	profiles  map[string]model.Profile // host → profile, in place of what its name says
+	upstreams map[string]string        // host → name of its Service, which has one endpoint
+	profiles  map[string]model.Profile // host → profile; overrides the name's prefix
 	edit      func(*model.Host)        // changes each host at the end; may be nil
 }
 
@@ -362,7 +365,7 @@ func (b *fakeBuilder) RejectProfile(name, why string) {
 	b.rejected[name] = why
 }
 
-// refusals are the rejected profiles, and why.
+// rejectedProfiles returns the reason for each rejected profile.
 func (b *fakeBuilder) refusals() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -431,7 +434,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	return r
 }
 
-// fakeUpstream is a Service of one peer, whose address ends in n. One that is named by an address has that peer.
+// fakeUpstream returns an upstream with the single endpoint 10.0.0.n:80. If service is itself an address, that is the endpoint.
 func fakeUpstream(service string, n int64) *model.Upstream {
 	address, err := netip.ParseAddrPort(service)
 	if err != nil {
@@ -443,7 +446,8 @@ func fakeUpstream(service string, n int64) *model.Upstream {
 	}
 }
 
-// fakeIdentity has an ID of the length of its name. "tls-cipher…" has ciphers that no OpenSSL knows, and no certificate.
+// fakeIdentity returns TLS settings for a backend. Names of different lengths get different IDs.
+// The prefix "tls-cipher" gives an invalid cipher list and no certificate.
 func fakeIdentity(name string) *model.Identity {
 	if strings.HasPrefix(name, "tls-cipher") {
 		return &model.Identity{ID: model.IdentityID(strings.Repeat("a", len(name))), Ciphers: "NO-SUCH-CIPHER"}
@@ -469,7 +473,8 @@ func (s *fakeSource) Snapshot() (*snapshot.Snapshot, bool) {
 	return s.snap, s.complete
 }
 
-// set gives the next snapshot: an Ingress a name; "name*3" makes its host three bytes larger.
+// setIngresses publishes a snapshot with one Ingress per name. A suffix changes the Ingress: "a*3" makes the path of "a" three bytes
+// longer, and its endpoint 10.0.0.3.
 func (s *fakeSource) set(names ...string) {
 	snap := &snapshot.Snapshot{}
 	slices.Sort(names)
@@ -487,7 +492,7 @@ func (s *fakeSource) set(names ...string) {
 	}
 }
 
-// world is a loop with all around it, in a synctest bubble.
+// loopTestEnv is a Loop with fake dependencies. It runs in a synctest bubble, so time is simulated.
 type world struct {
 	t       testing.TB
 	dir     string
@@ -510,7 +515,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// daemon makes the daemon's part again, over what the one before left on disk.
+// newDaemon prepares a new run of the daemon. It keeps the fake nginx and the files of the previous run.
 func (w *world) daemon(name string) {
 	w.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
 	w.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}
@@ -547,14 +552,15 @@ func (w *world) start() {
 	synctest.Wait()
 }
 
-// serve starts the loop over a proxy that serves nothing, and has it serve these Ingresses.
+// startAndServe starts the loop with the space-separated Ingresses, and expects one reload and one push to serve them.
 func (w *world) serve(names string) {
 	w.t.Helper()
 	w.start()
 	w.follow(names, "reload", "push")
 }
 
-// follow gives the source these Ingresses, as set names them, and wants them served after these events.
+// updateAndExpect replaces the Ingresses with the space-separated names. It expects that nginx then serves them, and that exactly the
+// given events have occurred.
 func (w *world) follow(names string, events ...string) {
 	w.t.Helper()
 	list := strings.Fields(names)
@@ -567,7 +573,6 @@ func (w *world) follow(names string, events ...string) {
 	w.want(strings.Join(list, " "), events...)
 }
 
-// healthy wants nothing to be wrong.
 func (w *world) healthy() {
 	w.t.Helper()
 	if s := w.loop.Status(); s.Err != nil || !s.Ready {
@@ -575,13 +580,13 @@ func (w *world) healthy() {
 	}
 }
 
-// settle lets the time pass that debouncing and one retry take.
+// settle advances the clock far enough for debouncing and one retry.
 func (w *world) settle() {
 	w.wait(150 * time.Millisecond)
 }
 
 func (w *world) wait(d time.Duration) {
-	time.Sleep(d) // of the bubble's clock
+	time.Sleep(d) // simulated time
 	synctest.Wait()
 }
 
@@ -591,7 +596,7 @@ func (w *world) change(f func(*fakeNginx)) {
 	f(w.nginx)
 }
 
-// hosts that the proxy serves.
+// servedHosts returns the names of the virtual hosts in nginx, sorted and separated by spaces.
 func (w *world) hosts() string {
 	w.nginx.mu.Lock()
 	defer w.nginx.mu.Unlock()
@@ -605,6 +610,7 @@ func (w *world) hosts() string {
 	return strings.Join(hs, " ")
 }
 
+// expectHostsAndEvents checks the served hosts, and the events since the last call.
 func (w *world) want(hosts string, events ...string) {
 	w.t.Helper()
 	if got := w.hosts(); got != hosts {

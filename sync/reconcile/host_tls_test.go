@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/plan"
 )
 
-// numberedHandshakes gives the hosts a, b, … the servers with these numbers.
+// numberedHostTLS returns TLS settings for the hostnames a, b, c and so on. Each number stands for a different TLS server block.
+// For example, (3, 4) gives server 3 to "a" and server 4 to "b".
 func numberedHandshakes(numbers ...int) (t model.HostTLS) {
 	for i, n := range numbers {
 		id := fmt.Sprintf("%032x", n)
@@ -21,6 +22,8 @@ func numberedHandshakes(numbers ...int) (t model.HostTLS) {
 	return t
 }
 
+// Each change of TLS settings needs a reload. After four reloads with long-lived connections, the fifth must wait for plan.Turn.
+// A new Ingress, "c", needs no reload and is pushed at once.
 func TestHandshakesWaitTheirTurn(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a b")
@@ -39,13 +42,14 @@ func TestHandshakesWaitTheirTurn(t *testing.T) {
 	})
 }
 
+// While the loop searches for the cause of a failed `nginx -t`, only validated TLS servers may be loaded. Here, that is server 3.
 func TestHandshakesDuringASearch(t *testing.T) {
 	desired := numberedHandshakes(3, 4, 5)
 	l := &Loop{cleared: map[string]bool{desired.Servers[0].ID: true}}
 	l.applied.Config.HostTLS = numberedHandshakes(1, 2)
 	got := l.handshakesDuringSearch(desired)
 	if len(plan.ChangedHandshakes(got, numberedHandshakes(3, 2))) > 0 || len(got.Servers) != 2 {
-		t.Errorf("got %+v, want the cleared server for a, the former one for b and none for c", got)
+		t.Errorf("got %+v, want the validated server for a, the former one for b and none for c", got)
 	}
 }
 

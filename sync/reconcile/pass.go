@@ -19,13 +19,18 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// errRebuild asks for another build within the pass: the builder has learned something.
+// This file implements one reconciliation "pass": build the routing model from a snapshot of the Kubernetes objects, reload nginx (the
+// proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
+// Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
+//
+// errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
 
-// maxBuilds bounds the builds of one pass. Each further build follows a rejected profile or a growth of the proxy's memory.
+// maxBuilds limits the builds of one pass. A pass builds again if nginx needs more shared memory, or rejects a profile (a route's
+// combination of buffer, protocol and TLS settings).
 const maxBuilds = 16
 
-// begin adopts a running proxy. If there is none, it starts one from the state log, before any source is read.
+// adoptOrStartProxy adopts a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
 func (l *Loop) begin(ctx context.Context) {
 	var err error
 	if l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig]); err != nil {
@@ -45,14 +50,15 @@ func (l *Loop) begin(ctx context.Context) {
 			l.log.Error("proxy not resumed", "err", err)
 		}
 	}
-	s, err := l.state(ctx) // for Status; the first pass looks again
+	s, err := l.state(ctx) // only for Status; the first pass fetches the state again
 	if err == nil && s.Revision > 0 {
 		l.log.Info("serving the last known good state until a source has been read completely", "revision", s.Revision)
 	}
 	l.publish()
 }
 
-// pass builds and applies the newest snapshot. It builds nothing until the source is complete, so that half a cluster is never served.
+// pass builds and applies the newest snapshot. It builds nothing until the source has read all objects, because a partial snapshot
+// would remove valid routes.
 func (l *Loop) pass(ctx context.Context) error {
 	started := time.Now()
 	snap, complete := l.cfg.Source.Snapshot()
@@ -125,7 +131,8 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 	return l.build(ctx, snap)
 }
 
-// build builds snap, with every regular expression checked by the proxy. It returns nil and no error if the pass has to wait.
+// build builds the model, and lets nginx validate any new regular expressions. It returns (nil, nil) if the pass has to wait for DNS,
+// Secrets, ConfigMaps or network probes.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
 	s := l.completed(snap)
 	r := l.compose(s)
@@ -140,7 +147,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, err
 	}
 	if !l.applied.Known {
-		// Only a proxy can check them, so start one without these rules.
+		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startWithout(ctx, r); err != nil {
 			return nil, err
 		}
@@ -153,14 +160,14 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	}
 	l.cfg.Builder.LearnRegexes(verdicts)
 	r = l.compose(s)
-	l.want(r) // the rules that waited for the check may have other backends
+	l.want(r) // the newly validated rules may add backends
 	if l.waitForWays() {
 		return nil, nil
 	}
 	return r, nil
 }
 
-// want asks for the names, health checks and identity providers of a result.
+// requestBackgroundWork tells the resolver, the health checker and the key fetcher which items the build needs.
 func (l *Loop) want(r *compose.Result) {
 	if l.cfg.Resolver != nil {
 		l.cfg.Resolver.Want(r.ExternalNames)
@@ -181,7 +188,7 @@ func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 	return l.refreshApplied(ctx)
 }
 
-// completed adds DNS answers, health results and the keys of identity providers to a snapshot.
+// withBackgroundResults returns a copy of snap with the DNS results, health check results and keys of identity providers.
 func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	s := *snap
 	if l.cfg.Resolver != nil {
@@ -196,7 +203,7 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	return &s
 }
 
-// waitForNames holds the first pass back until all external names have been looked up.
+// mustWaitForDNS reports whether the first pass has to wait for the lookup of ExternalName Services.
 func (l *Loop) waitForNames(s *snapshot.Snapshot, names []string) bool {
 	return l.cfg.Resolver != nil && l.result == nil && lacksAnswers(s, names) && l.holdFirstPass(resolveTimeout)
 }
@@ -211,7 +218,7 @@ func lacksAnswers(s *snapshot.Snapshot, names []string) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return !known(n) })
 }
 
-// holdFirstPass reports whether the first pass may still wait, and has it tried again when that ends.
+// delayFirstPass returns true until the first pass has waited for maxWait. It schedules a retry for the end of that time.
 func (l *Loop) holdFirstPass(maxWait time.Duration) bool {
 	now := time.Now()
 	if l.waiting.IsZero() {
@@ -225,7 +232,8 @@ func (l *Loop) holdFirstPass(maxWait time.Duration) bool {
 	return true
 }
 
-// refreshApplied sets l.applied to the proxy's actual state. If the proxy does not answer, it is first resumed with its old configuration.
+// refreshApplied reads nginx's actual state into l.applied, unless l.applied is current. If nginx does not respond, refreshApplied
+// tries to restart it with its old configuration.
 func (l *Loop) refreshApplied(ctx context.Context) error {
 	if !l.stale && l.applied.Known {
 		return nil
@@ -243,8 +251,8 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	return l.resync(ctx)
 }
 
-// apply brings the proxy to what r wants. changed reports that something was pushed or reloaded. A
-// reload that fails does not hold up the push of what needs none.
+// apply reloads nginx and pushes changes as the build result requires. changed reports whether it did either.
+// If the reload fails, it still pushes the changes that do not depend on the reload.
 func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err error) {
 	l.handOver(ctx)
 	if err := l.refreshApplied(ctx); err != nil {
@@ -272,12 +280,12 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 		case errors.Is(reloadErr, errRebuild):
 			return false, errRebuild
 		case errors.Is(reloadErr, errSearching):
-			reloadErr = nil // nothing was reloaded; push what needs no reload
+			reloadErr = nil // the reload waits for a search for faulty profiles; push the other changes
 		default:
 			changed = reloadErr == nil
 			err := l.afterReload(ctx, p)
 			if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
-				return false, l.explainUnreachable(reloadErr) // the failed reload is why the proxy does not answer
+				return false, l.explainUnreachable(reloadErr) // the failed reload is the root cause
 			}
 			if err != nil {
 				return changed, errors.Join(reloadErr, err)
@@ -294,9 +302,10 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	} else if err := l.push(ctx, d.State, p.Delta); err != nil {
 		return changed, errors.Join(reloadErr, err)
 	}
+	// Remember which profiles the served routes use, so that the next nginx.conf keeps them.
 	uses := d.Config
 	if l.search != nil {
-		uses = l.applied.Config // hosts that are held use what they used before
+		uses = l.applied.Config // during a search, routes use only the profiles that nginx already has
 	}
 	l.served = uses.ProfileList
 	l.parts = parts{uses.Identities, uses.FastCGI}
@@ -304,7 +313,8 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	return changed || p.Push, reloadErr
 }
 
-// explainUnreachable makes Status report the cause that keeps the proxy from answering, instead of the failed call.
+// recordUnreachableCause makes Status report a port conflict or a deleted control socket, instead of the resulting connection error.
+// It returns cause.
 func (l *Loop) explainUnreachable(why error) error {
 	l.why = nil
 	var taken *takenError
@@ -315,7 +325,7 @@ func (l *Loop) explainUnreachable(why error) error {
 	return why
 }
 
-// afterReload observes the proxy again, and returns an error if it cannot take pushes.
+// verifyAfterReload reads nginx's state again, and returns an error if nginx cannot accept pushes.
 func (l *Loop) afterReload(ctx context.Context, p plan.Plan) error {
 	l.stale = true
 	if err := l.resync(ctx); err != nil {
@@ -332,10 +342,12 @@ func (l *Loop) afterReload(ctx context.Context, p plan.Plan) error {
 	return nil
 }
 
+// stateBytes returns the size of nginx's shared memory: the configured size, or the current size if that has grown larger.
 func (l *Loop) stateBytes(m *model.Model) int64 {
 	return max(m.Settings.StateMemoryBytes, l.applied.StateBytes)
 }
 
+// computeDesired returns the nginx.conf and the pushed state that nginx should have for m.
 func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
 	config, err := l.rendered.Render(withStateBytes(m, size), l.layout(nil))
@@ -351,7 +363,7 @@ func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, er
 	return plan.Desired{Config: config, State: l.keep(encoded), LuaBuild: l.cfg.Layout.LuaBuild, StateBytes: size}, nil
 }
 
-// push writes the state log, then pushes, and takes the proxy's acknowledgement as applied.
+// push appends the changes to the state log and sends them to nginx. It updates l.applied once nginx has acknowledged them.
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
@@ -374,16 +386,17 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// record appends the records that bring the state log to the desired state. A failure does not hold up traffic; StateLog.Condition reports it.
+// appendToStateLog brings the state log to the given state. If the log is out of sync with nginx, it computes the log's own difference
+// instead of using records.
 func (l *Loop) record(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.logged {
 		pointers, bodies := l.cfg.StateLog.Held()
 		records = plan.Changes(pointers, bodies, state).Records(revision)
 	}
-	_ = l.cfg.StateLog.Append(revision, records) // see above
+	_ = l.cfg.StateLog.Append(revision, records) // a disk error must not block the push; Status reports it
 }
 
-// align brings the state log in line with the proxy when there is nothing to push, as after the log was lost.
+// syncStateLog brings the state log in line with nginx when there is nothing to push, for example after the log file was lost.
 func (l *Loop) align(state luastate.State) {
 	if l.logged {
 		return
@@ -394,7 +407,7 @@ func (l *Loop) align(state luastate.State) {
 	if changes.Empty() && l.cfg.StateLog.Revision() == l.applied.Revision {
 		return
 	}
-	_ = l.cfg.StateLog.Append(l.applied.Revision, changes.Records(l.applied.Revision)) // see record
+	_ = l.cfg.StateLog.Append(l.applied.Revision, changes.Records(l.applied.Revision)) // Status reports errors
 }
 
 // pushFailed handles a failed push. The proxy's state is unknown afterwards.
@@ -406,7 +419,7 @@ func (l *Loop) pushFailed(err error) error {
 	switch {
 	case errors.Is(err, luapush.ErrMemory):
 		if l.applied.MemoryRefused {
-			return err // growing the dict did not help
+			return err // enlarging the shared memory did not help
 		}
 		l.applied.MemoryRefused = true
 		return errRebuild

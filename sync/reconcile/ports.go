@@ -14,40 +14,45 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Ports knows where the proxy can listen; *nginxproc.Proxy does.
+// Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
-	// Unavailable says why it cannot, or "", and whether the port is that of a service which gets restarted.
+	// Unavailable says why nginx cannot listen on the address, or returns "". supervised is true if a systemd service has the port, and
+	// so will want it again after a restart.
 	Unavailable(netip.AddrPort) (why string, supervised bool)
-	// Free is cheaper, and false also where the proxy listens itself.
+	// Free is a cheaper check. Unlike Unavailable, it also treats nginx's own sockets as occupied.
 	Free(netip.AddrPort) bool
-	// InUse is like Unavailable for a port that is forwarded, and needs no socket of the proxy.
+	// InUse is like Unavailable, for a TCP port that the kernel forwards to pods without nginx.
 	InUse(netip.AddrPort) (why string, supervised bool)
 	// UDPInUse finds the sockets of other programs on the ports of UDP listeners.
 	UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket
 }
 
-// ports keeps out of nginx.conf the ports of Gateways that cannot be opened: one of them would fail the whole reload.
+// portTracker tracks the ports that Gateways ask for. A port that nginx cannot open is refused and left out of nginx.conf, because it
+// would make the whole reload fail.
 type ports struct {
-	refused map[netip.AddrPort]string
-	// lastHeld is when a supervised program was last seen on a refused port.
+	refused map[netip.AddrPort]string // the reason for each refused port
+	// lastHeld records when a systemd service was last seen on a refused port.
 	lastHeld map[netip.AddrPort]time.Time
-	// forwarded are the ports of TCP listeners that were found unused.
+	// forwarded marks the forwarded TCP ports that were checked and have no conflict.
 	forwarded map[netip.AddrPort]bool
-	// udp are the ports of UDP listeners in the last build, and takenUDP those that other programs have.
+	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
 	udp      []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
-	// asking are the namespaces for which ports are about to be opened or closed, and paced those for which that has to wait.
+	// requesters are the namespaces whose port changes cause the next reload. throttled are the namespaces whose changes must wait,
+	// because they have caused too many reloads.
 	asking, paced []string
 }
 
-// restartTime is how long the port of a supervised program must be free: a Gateway must not take that of an API server that restarts.
+// serviceRestartGrace is how long the port of a systemd service must stay free before a Gateway gets it.
+// Otherwise a Gateway could take the port of an API server that is just restarting.
 const restartTime = 10 * time.Minute
 
 func portWaits() string {
 	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.Turn)
 }
 
-// compose builds until the proxy can open all ports of the result. Each further build has at least one port less, or knows of taken UDP ports.
+// buildWithUsablePorts builds the model repeatedly until nginx can open all its ports. The loop ends because each further build knows
+// of more unusable ports.
 func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 	l.composed = s
 	for {
@@ -57,7 +62,8 @@ func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 	}
 }
 
-// withPorts returns r with the listeners that nginx is to have, or nil if ports were refused and it must be built again.
+// checkPorts returns the build result with the listeners that nginx should get. If it finds new unusable ports, it reports them to the
+// Builder and returns nil, and the caller must build again.
 func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	l.ports.asking = nil
 	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, r.UDPPorts) {
@@ -74,6 +80,7 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	l.checkForwarded(r.ForwardedPorts, refused)
 	m := *r.Model
 	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
+	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
 	running := !l.stale && l.storedConfig.Generation == l.applied.Config.Generation
 	added := without(m.Listeners, l.storedConfig.Opened)
 	removed := without(l.storedConfig.Opened, m.Listeners)
@@ -86,6 +93,7 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 		}
 	}
 	if running && len(refused) == before && l.pacePorts(slices.Concat(added, removed)) {
+		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
 		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(one model.Listener) bool { return slices.Contains(added, one) }), removed...)
 		for _, one := range added {
 			if !slices.ContainsFunc(m.Listeners, func(open model.Listener) bool {
@@ -105,7 +113,8 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	return &next
 }
 
-// unavailable says why one of all listeners cannot be opened.
+// unavailableReason says why the listener cannot be opened, or returns "". A listener needs no socket of its own if a wildcard
+// listener in `all` covers it. With Layout.Private, nginx opens no public ports at all.
 func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
 	if l.cfg.Ports == nil || l.cfg.Layout.Private ||
 		slices.ContainsFunc(all, func(other model.Listener) bool { return other.Address != one.Address && other.Covers(one.Address) }) {
@@ -114,8 +123,8 @@ func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
 	return l.askAbout(one.Address, l.cfg.Ports.Unavailable)
 }
 
-// checkForwarded adds the new ports of TCP listeners that a program of this host has to refused. The kernel would leave the
-// connections to that program, and nothing would tell.
+// checkForwarded refuses each new forwarded TCP port on which a program of this host listens. Otherwise the kernel would silently
+// deliver the connections to that program.
 func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPort]string) {
 	unused := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
@@ -129,6 +138,7 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	l.ports.forwarded = unused
 }
 
+// checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
 func (l *Loop) askAbout(a netip.AddrPort, ask func(netip.AddrPort) (string, bool)) string {
 	why, supervised := ask(a)
 	if !supervised {
@@ -141,7 +151,7 @@ func (l *Loop) askAbout(a netip.AddrPort, ask func(netip.AddrPort) (string, bool
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", why, restartTime)
 }
 
-// freed reports whether a refused port is worth another try.
+// shouldRetryPort reports whether a refused port may be usable now: it is free, or one of nginx's configured listeners covers it.
 func (l *Loop) freed(a netip.AddrPort) bool {
 	held, supervised := l.ports.lastHeld[a]
 	if l.cfg.Ports.Free(a) {
@@ -153,7 +163,8 @@ func (l *Loop) freed(a netip.AddrPort) bool {
 	return !l.stale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
-// without returns the Gateway listeners in some that are not in others. It ignores which namespace opened them.
+// subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. A Gateway listener has its namespace
+// in OpenedBy, but the comparison ignores that namespace.
 func without(some, others []model.Listener) []model.Listener {
 	known := make(map[model.Listener]bool, len(others))
 	for _, one := range others {
@@ -169,8 +180,8 @@ func without(some, others []model.Listener) []model.Listener {
 	})
 }
 
-// keepWildcards adds the open sockets for all addresses through which wanted listeners get their connections. nginx opens new
-// sockets before it closes old ones, so it could not replace them without a gap.
+// keepWildcards keeps an open wildcard listener, such as 0.0.0.0:8080, while a specific address on that port is wanted.
+// nginx opens new sockets before it closes old ones, so it could not replace the wildcard without an interruption.
 func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	all := slices.Clone(wanted)
 	for _, one := range open {
@@ -183,7 +194,7 @@ func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	return all
 }
 
-// pacePorts reports whether the reload for these listeners has to wait.
+// throttlePortChanges reports whether the reload for the changed listeners has to wait, and records their namespaces.
 func (l *Loop) pacePorts(changed []model.Listener) bool {
 	var asking []string
 	for _, one := range changed {
@@ -205,7 +216,8 @@ func (l *Loop) mustWait(asking []string) bool {
 	return l.pace.Wait(asking, draining, most, time.Now()) > 0
 }
 
-// retryWaiting asks for a pass when a port has become free or a UDP port taken, or a reload need not wait any more because connections have ended.
+// retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have
+// changed, or if a throttled reload may now proceed.
 func (l *Loop) retryWaiting() {
 	if l.checkUDP() {
 		l.debounce.change(time.Now())
@@ -228,7 +240,7 @@ func (l *Loop) retryWaiting() {
 	}
 }
 
-// beyondConfigured lists what Gateways have added to the configured listeners, or changed in them.
+// listenersFromGateways returns the listeners that Gateways have added, and the configured listeners on which they have enabled HTTP/2.
 func beyondConfigured(all, configured []model.Listener) []model.Listener {
 	var beyond []model.Listener
 	for _, one := range all {
@@ -241,7 +253,8 @@ func beyondConfigured(all, configured []model.Listener) []model.Listener {
 	return beyond
 }
 
-// rememberedListeners are those for a start without a source. lost reports that a port of a Gateway was taken meanwhile.
+// storedListeners returns the listeners for starting nginx before the cluster has been read: the configured listeners, plus the
+// Gateway listeners of the last applied nginx.conf. lost is true if a Gateway's port is left out because it is now unavailable.
 func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
@@ -250,7 +263,7 @@ func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 		switch {
 		case at >= 0:
 			all[at].HTTP2 = all[at].HTTP2 || all[at].Scheme == model.HTTP
-		case one.OpenedBy == "":
+		case one.OpenedBy == "": // a configured listener that has since been removed
 		case l.unavailable(one, all) != "":
 			lost = true
 		default:
@@ -260,10 +273,10 @@ func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 	return all, lost
 }
 
-// LostPorts reports whether LastApplied leaves out ports of Gateways that the applied configuration has.
+// LostPorts reports whether a Gateway port of the last applied nginx.conf is now unavailable, so that LastApplied would omit it.
 func LostPorts(cfg Config) bool {
 	l := &Loop{cfg: cfg}
-	l.storedConfig, _ = readStoredConfig(cfg.AppliedFile) // after an error none are known
+	l.storedConfig, _ = readStoredConfig(cfg.AppliedFile) // an unreadable file counts as having no Gateway ports
 	_, lost := l.rememberedListeners()
 	return lost
 }

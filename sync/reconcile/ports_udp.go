@@ -8,11 +8,13 @@ import (
 	"headgate/gateway/compose"
 )
 
-// checkUDP tells the Builder which ports of UDP listeners other programs have, and reports whether that has changed.
+// checkUDP finds the ports of Gateway UDP listeners that other programs occupy, and reports them to the model builder.
+// It returns true if the conflicts have changed since the last call.
 func (l *Loop) checkUDP() bool {
 	taken := map[netip.AddrPort]compose.TakenPort{}
-	if len(l.ports.udp) > 0 && !l.cfg.Layout.Private {
+	if len(l.ports.udp) > 0 && !l.cfg.Layout.Private { // a private instance opens no public ports
 		for a, s := range l.cfg.Ports.UDPInUse(l.ports.udp) {
+			// The conflict is only partial if the listener wants all addresses and the other program has just one of them.
 			at := a
 			if !s.Address.Addr().IsUnspecified() {
 				at = s.Address

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// request is a Reconfigure that waits for its answer.
+// reconfigureRequest passes a call of Reconfigure to the loop's goroutine.
 type request struct {
 	change func(*Config)
 	answer chan error // buffered, so that the loop never waits for the caller
@@ -20,9 +20,13 @@ type request struct {
 // ErrPending reports that the loop uses the new configuration, but could not apply it to the proxy yet. It will retry.
 var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon as that is possible")
 
-// Reconfigure changes the Config between two passes, and runs a pass at once. change is called on Run's goroutine with a copy, and may use the
-// Builder. It may replace only Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied. If nginx refuses the result or does
-// not come up, the former Config is restored, and the error says why. The error may also be ErrPending or ErrBusy.
+// Reconfigure changes the Config of a running loop, and immediately runs a reconciliation pass to apply it.
+//
+// change is called on Run's goroutine with a copy of the Config, so it may use the Builder. It may replace only Builder, Layout,
+// Settings, Listeners, Window, MaxDelay, Adapt and Applied.
+//
+// If nginx rejects the result or fails to load it, Reconfigure restores the previous Config and returns the cause.
+// It returns ErrPending after other failures, and ErrBusy if ctx ends before the loop accepts the request.
 func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {
 	r := request{change, make(chan error, 1)}
 	select {
@@ -38,6 +42,7 @@ func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {
 func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	before, next := l.cfg, l.cfg
 	change(&next)
+	// Catch invalid settings early, by rendering an nginx.conf without routes.
 	empty := &model.Model{Settings: next.Settings, Listeners: next.Listeners}
 	if _, err := nginxconf.Render(empty, next.Layout); err != nil {
 		return err
@@ -67,7 +72,7 @@ func (l *Loop) use(c Config) {
 	l.debounce.maxDelay = c.MaxDelay
 }
 
-// passNow runs a pass, unless we are backing off from another daemon.
+// passNow runs a pass immediately, unless the loop is backing off because a second daemon updates the same nginx.
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(l.conflict.until()) {

@@ -9,11 +9,11 @@ import (
 	"headgate/gateway/plan"
 )
 
-// maxEdits bounds the objects that a Push lists, so that recording a large push stays cheap.
+// maxEdits limits the length of Push.Edits, so that recording a large push stays cheap.
 const maxEdits = 50
 
-// Recorder is notified of reloads and pushes. It is called on the loop's goroutine and must not block. A reload and the push that needed it
-// have the same pass number.
+// Recorder keeps a history of nginx reloads and of pushes, the updates that need no reload. It is called on the loop's goroutine and
+// must not block. pass numbers the reconciliation passes, so a reload and the push that needed it have the same number.
 type Recorder interface {
 	Reloaded(pass uint64, r Reload)
 	Pushed(pass uint64, p Push)
@@ -24,19 +24,19 @@ type Push struct {
 	Time     time.Time
 	Took     time.Duration
 	Revision uint64
-	// Objects counts what was added, changed or removed. Edits lists some or all of it, hosts first.
+	// Objects is the number of added, changed and removed objects. Edits lists up to maxEdits of them, virtual hosts first.
 	Objects int
 	Edits   []Edit
-	// Config and Default hold the profiles that the bodies name.
+	// Config and Default define the profiles (sets of nginx settings) that routes in the edits refer to by name.
 	Config  nginxconf.Config
 	Default model.Profile
 }
 
-// Edit is one object before and after a push. The bodies may hold secrets, and are never changed.
+// Edit has the JSON of one object before and after a push. The JSON may contain secrets, and must not be modified.
 type Edit struct {
-	Pointer string
+	Pointer string // the object's name, such as "host/example.com"
 	Existed bool
-	// Before is nil for a new object, and where the old version is not known. After is nil for a removed one.
+	// Before is nil if the object is new or its old version is unknown. After is nil if the object was removed.
 	Before, After []byte
 }
 
@@ -48,7 +48,8 @@ func (l *Loop) noteReload(r Reload) {
 	}
 }
 
-// recordPush collects the old bodies while they are still there, and returns what to call after the commit.
+// recordPush must be called before a push, while the old versions of the objects are still available.
+// It returns a function to call once nginx has committed the push.
 func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed func()) {
 	if l.cfg.Recorder == nil {
 		return func() {}
@@ -61,10 +62,11 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed fun
 		old, existed := l.applied.Pointers[pointer]
 		e := Edit{Pointer: pointer, Existed: existed, Before: bodyIn(l.applied.State, pointer, old), After: bodyIn(state, pointer, hash)}
 		if existed && e.Before == nil {
-			e.Before, _ = l.cfg.StateLog.Body(old) // without it, the edit is listed without its details
+			e.Before, _ = l.cfg.StateLog.Body(old) // after an error, the edit is listed without the old version
 		}
 		p.Edits = append(p.Edits, e)
 	}
+	// First list the objects that refer to others, such as virtual hosts. Upstreams and certificates follow.
 	for _, referring := range []bool{true, false} {
 		for _, pointer := range delta.Delete {
 			if luastate.Referring(pointer) == referring {
@@ -84,7 +86,7 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed fun
 	}
 }
 
-// bodyIn returns the body under a pointer if it has that hash.
+// findBody returns the JSON of the named object, or nil if the state has no version of it with that hash.
 func bodyIn(s luastate.State, pointer, hash string) []byte {
 	if o := s.Find(pointer); o != nil && o.Hash == hash {
 		return o.Body

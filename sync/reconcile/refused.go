@@ -10,8 +10,10 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Refused searches the profiles and TLS servers of a model without hosts as the loop would, but loads nothing. It says why nginx does
-// not accept them, by name or ID. test is Proxy.Test.
+// FindRejected finds the parts of a model that nginx would reject, without reloading nginx. It checks the profiles (combinations of
+// buffer, protocol and backend TLS settings) and the TLS servers, and bisects them if the whole configuration fails.
+//
+// The result maps each rejected profile name or server ID to the error message. m must have no hosts, and test must run `nginx -t`.
 func Refused(ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error) (map[string]string, error) {
 	refused := map[string]string{}
 	try := func(profiles []model.Profile, servers []*model.TLSServer) error {

@@ -16,33 +16,37 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// search finds the profiles that nginx refuses. It runs in the background, because it takes several runs of nginx -t for each, and endpoints
-// change meanwhile. Until it ends, nginx.conf gets no unchecked profile, and hosts that need one stay as they are.
+// profileSearch finds out which profiles made `nginx -t` fail. A profile is a route's combination of buffer, protocol and backend TLS
+// settings. Each profile becomes part of nginx.conf, so one tenant's invalid setting would block the reloads of all tenants.
+//
+// The search bisects the profiles, which takes several runs of nginx -t per faulty profile. It runs in the background, so that
+// endpoint updates continue. Until it ends, nginx.conf gets no untested profile, and virtual hosts that need one keep their previous
+// version.
 type search struct {
-	generation string // of the configuration that nginx refused
-	reasons    []plan.Reason
+	generation string        // ID of the rejected nginx.conf
+	reasons    []plan.Reason // why the reload was needed
 	refused    *nginxproc.ConfError
 	done       chan findings // buffered, so that the search never blocks
 	cancel     context.CancelFunc
 }
 
-// findings are the result of a search. Without culprits, leaving out profiles does not help. cleared are the suspects that proved valid.
+// searchResult is the outcome of a search. If it has no faulty profile or server, the error has another cause.
 type findings struct {
 	culprits []culprit
 	cleared  []model.Profile
-	// servers and clearedServers are the same for TLS servers.
+	// The search also tests new TLS servers, the server blocks for hostnames with their own TLS settings.
 	servers        []serverCulprit
 	clearedServers []string
 	err            error
 }
 
-// errSearching is a reload that waits for the end of a search.
+// errSearching means that a reload is postponed until the running search ends.
 var errSearching = errors.New("the profiles that nginx does not accept are being looked for")
 
-// configured reports that there is a proxy whose configuration is known: pushes can go on without a reload.
+// proxyRunsKnownConfig reports whether nginx is running a known nginx.conf, so that it can be updated without a reload.
 func (l *Loop) configured() bool { return l.applied.Known && l.applied.Config.Generation != "" }
 
-// searchFor begins a search for what nginx refused in full.
+// startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf.
 func (l *Loop) searchFor(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config, refused *nginxproc.ConfError) {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &search{generation: full.Generation, reasons: p.Reload, refused: refused, done: make(chan findings, 1), cancel: cancel}
@@ -55,7 +59,7 @@ func (l *Loop) searchFor(ctx context.Context, m *model.Model, p plan.Plan, full 
 		"profiles", len(suspects), "err", refused.Message)
 }
 
-// searched gives the end of the search that is under way.
+// searchDone returns the channel that delivers the result of the running search, or nil if no search is running.
 func (l *Loop) searched() <-chan findings {
 	if l.search == nil {
 		return nil
@@ -73,7 +77,7 @@ func (l *Loop) endSearch() {
 	l.search = nil
 }
 
-// conclude records the result of a search. The next pass acts on it.
+// finishSearch records the result of a search, and requests a new build.
 func (l *Loop) conclude(f findings) {
 	s := l.search
 	l.search = nil
@@ -90,7 +94,7 @@ func (l *Loop) conclude(f findings) {
 	l.debounce.change(time.Now())
 }
 
-// reject is a search that blocks the loop. It is used when there is no proxy to push to meanwhile.
+// searchSynchronously runs a search that blocks the loop. It is used if no nginx is running that would need updates meanwhile.
 func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full nginxconf.Config, refused *nginxproc.ConfError) error {
 	suspects, others := l.suspects(full)
 	try := l.trial(ctx, m, size, full)
@@ -101,7 +105,8 @@ func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full ngin
 	})), refused)
 }
 
-// rejectAll has the builder leave out the culprits, and returns errRebuild if there are any.
+// rejectFaulty tells the builder to leave out the faulty profiles and servers. It returns errRebuild if there are any, and otherwise
+// the error of the search or the original confErr.
 func (l *Loop) rejectAll(f findings, refused *nginxproc.ConfError) error {
 	for _, c := range f.culprits {
 		l.rejectProfile(nginxconf.ProfileName(c.profile), c.why)
@@ -124,7 +129,7 @@ func (l *Loop) rejectProfile(name, why string) {
 	l.cfg.Builder.RejectProfile(name, why)
 }
 
-// suspects are the profiles of a configuration that the proxy does not run yet, and that were in no search. Others are the rest.
+// splitSuspects splits the profiles of fullConf. A profile is a suspect unless nginx already runs it or a search has found it valid.
 func (l *Loop) suspects(full nginxconf.Config) (suspects, others []model.Profile) {
 	for _, p := range full.ProfileList {
 		name := nginxconf.ProfileName(p)
@@ -137,7 +142,7 @@ func (l *Loop) suspects(full nginxconf.Config) (suspects, others []model.Profile
 	return suspects, others
 }
 
-// trial gives a function that has nginx check a configuration with some of the profiles of full. It may be called beside the loop.
+// newProfileTester returns a function that runs nginx -t with a subset of the profiles. That function may run on another goroutine.
 func (l *Loop) trial(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func([]model.Profile) error {
 	bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: full.Identities, FastCGI: full.FastCGI}
 	layout := l.layout(nil)
@@ -157,7 +162,8 @@ type culprit struct {
 	why     string
 }
 
-// find searches the suspects, and the others if no suspect is at fault. It fails if nginx refuses even the configuration without profiles.
+// searchProfiles bisects the suspects. If none of them is faulty, it also bisects the other profiles.
+// It fails if nginx rejects even a configuration without profiles.
 func find(suspects, others []model.Profile, try func([]model.Profile) error) findings {
 	if err := try(nil); err != nil {
 		return findings{err: fmt.Errorf("the configuration without any profile: %w", err)}
@@ -176,13 +182,13 @@ func find(suspects, others []model.Profile, try func([]model.Profile) error) fin
 	return findings{culprits: found, cleared: slices.DeleteFunc(slices.Clone(suspects), isCulprit)}
 }
 
-// culprits returns the profiles each of which nginx does not accept alone.
+// bisectProfiles returns the profiles that nginx rejects individually.
 func culprits(profiles []model.Profile, try func([]model.Profile) error) (found []culprit, err error) {
 	err = bisect(profiles, try, func(p model.Profile, why string) { found = append(found, culprit{p, why}) })
 	return found, err
 }
 
-// bisect calls found for each part that nginx does not accept alone. Any error of try but a *nginxproc.ConfError ends the search.
+// bisect calls onFaulty for each part that fails the test on its own. An error other than *nginxproc.ConfError aborts the search.
 func bisect[T any](parts []T, try func([]T) error, found func(part T, why string)) error {
 	if len(parts) == 0 {
 		return nil
@@ -202,15 +208,16 @@ func bisect[T any](parts []T, try func([]T) error, found func(part T, why string
 	return bisect(parts[half:], try, found)
 }
 
-// withoutNew returns the reasons for a reload that need no new profile, and so need not wait for a search.
+// withoutTenantReasons removes the reload reasons that come from new profiles or TLS settings. The remaining reasons need not wait for
+// a search.
 func withoutNew(reasons []plan.Reason) []plan.Reason {
 	return slices.DeleteFunc(slices.Clone(reasons), func(r plan.Reason) bool {
 		return r == plan.NewProfile || r == plan.NewIdentity || r == plan.HostTLS
 	})
 }
 
-// reloadDuringSearch reloads during a search, with the running profiles and with those of full that an earlier search has cleared. So a stream of
-// bad profiles cannot hold up good ones for ever.
+// reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
+// earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
 func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config) error {
 	runs := l.applied.Config
 	layout := l.layout(slices.Clone(runs.ProfileList))
@@ -242,13 +249,14 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	var refused *nginxproc.ConfError
 	if errors.As(err, &refused) {
 		l.giveUp(l.search.generation, l.search.reasons, err)
-		l.endSearch() // no new profile is at fault
+		l.endSearch() // even the valid profiles fail, so the error has another cause
 	}
 	return err
 }
 
-// guardDuringSearch keeps hosts with access control from being held during a search, because their old version may admit more. They do without
-// their new profiles instead. So do the hosts of Gateways, from which a route may have been detached.
+// updateProtectedHosts exempts some virtual hosts from keeping their previous version during a search, because that would be unsafe.
+// The previous version of a host with access control may admit more clients, and a Gateway's host may still have a detached route.
+// These hosts are updated at once, but without their new profiles.
 func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
@@ -257,6 +265,7 @@ func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
 	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
+	// Postpone has removed the new profiles from all hosts. Undo that for the unprotected hosts, which freezeWaitingHosts handles.
 	for i, h := range m.Hosts {
 		if h.Listener == "" && !slices.ContainsFunc(h.Routes, refuses) {
 			next.Hosts[i] = h
@@ -265,7 +274,9 @@ func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 	return next
 }
 
-// hold keeps the proxy's version of hosts whose profiles nginx.conf lacks during a search, and of all that they may refer to.
+// freezeWaitingHosts makes nginx keep its current version of each virtual host that needs a profile that nginx.conf does not have yet.
+// It also keeps removed objects, such as upstreams and certificates, because a frozen host may still refer to them.
+// A "pointer" is the name of an object in nginx's shared memory.
 func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	if l.search == nil {
 		return s
@@ -295,7 +306,7 @@ func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	return luastate.NewState(objects...)
 }
 
-// lacks reports that the proxy does not run a profile.
+// isProfileMissing reports whether the running nginx.conf lacks the profile.
 func (l *Loop) lacks(m *model.Model, p model.Profile) bool {
 	if p == m.Settings.DefaultProfile {
 		return false

@@ -9,8 +9,9 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// serverSearch returns a function that adds to the findings about profiles the new TLS servers that nginx does not accept. It may
-// be called beside the loop.
+// newServerSearch returns the second step of the search for the cause of a failed `nginx -t`.
+// The first step tests the profiles (per-route proxy settings). This step bisects the new TLS servers, which are the server blocks for
+// hostnames with their own ciphers or client certificates, and adds to the first step's result. It may run on another goroutine.
 func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func(findings) findings {
 	suspects := slices.DeleteFunc(slices.Clone(full.HostTLS.Servers), l.acceptedServer)
 	profiles, _ := l.suspects(full)
@@ -33,7 +34,7 @@ func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, ful
 			return f
 		}
 		if len(f.culprits) == 0 {
-			f.cleared = profiles
+			f.cleared = profiles // only servers were at fault, so all new profiles are valid
 		}
 		for _, s := range suspects {
 			if !slices.ContainsFunc(f.servers, func(c serverCulprit) bool { return c.id == s.ID }) {
@@ -46,13 +47,14 @@ func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, ful
 
 type serverCulprit struct{ id, why string }
 
-// acceptedServer reports whether nginx runs a server, or has accepted it in a search.
+// isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) acceptedServer(s *model.TLSServer) bool {
 	return l.cleared[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(runs *model.TLSServer) bool { return runs.ID == s.ID })
 }
 
-// handshakesDuringSearch returns the desired handshakes as far as nginx is known to accept them. Other hosts keep the one they have.
-// So bad settings that keep coming cannot hold up the revocation list of another host.
+// hostTLSDuringSearch returns the TLS settings to load while a search is running. A hostname gets its desired TLS server if nginx is
+// known to accept it, and otherwise keeps its previous server. So a steady stream of invalid settings cannot delay another hostname's
+// update, such as a new revocation list.
 func (l *Loop) handshakesDuringSearch(desired model.HostTLS) model.HostTLS {
 	runs := l.applied.Config.HostTLS
 	accepted := map[string]*model.TLSServer{}
@@ -69,7 +71,7 @@ func (l *Loop) handshakesDuringSearch(desired model.HostTLS) model.HostTLS {
 	for _, h := range desired.Hosts {
 		if h.Server != "" && accepted[h.Server] == nil {
 			if h = former[h.Key()]; h.Name == "" {
-				continue
+				continue // the hostname has no previous server
 			}
 		}
 		next.Hosts = append(next.Hosts, h)

@@ -14,46 +14,47 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Status is the state of the loop at one time. It is never changed once it is published.
+// Status is an immutable snapshot of the control loop's state. In each "pass", the loop builds the routing model from the Kubernetes
+// objects, and pushes the changes into nginx (the proxy) under a new revision number.
 type Status struct {
-	// Synced reports that the source has been read whole.
+	// Synced is true once all objects have been read from the source.
 	Synced bool
-	// Ready reports that the proxy was seen to have all that the last pass wanted, except for hosts that wait for a search.
+	// Ready is true if nginx has the result of the last pass. Virtual hosts whose new settings are still being tested do not count.
 	Ready bool
-	// LastKnownGood reports that the proxy serves the state log's state, and no source was complete yet.
+	// LastKnownGood is true while nginx serves the state stored on disk, because the source has not been read completely yet.
 	LastKnownGood bool
-	// Desired is the newest revision that was made, Applied the one that the proxy committed.
+	// Desired is the newest revision that the loop has created. Applied is the newest revision that nginx has committed.
 	Desired, Applied uint64
-	// Result of the last build; nil before the first. Problems are in it.
+	// Result is the result of the last build, or nil before the first build.
 	Result *compose.Result
-	// Objects are what Result was built from.
+	// Objects is the snapshot from which Result was built.
 	Objects *snapshot.Snapshot
 	// Pushed is the state that the proxy committed last.
 	Pushed luastate.State
-	// Opened is what Gateways have added to the configured listeners. It is known before the first build.
+	// Opened lists the listeners that Gateways have added. It is stored on disk, so it is known before the first build.
 	Opened []model.Listener
-	// Problems are those of Result.
+	// Problems is Result.Problems, or nil before the first build.
 	Problems []problem.Problem
 
-	// Proxy is what the proxy said when it last answered; ProxyErr why it does not answer now.
+	// Proxy is nginx's last status report. ProxyErr is set if nginx currently does not respond.
 	Proxy    luapush.State
 	ProxyErr error
-	// LogErr is why the state log is not written; nil when it is.
+	// LogErr is set if pushes cannot be written to the state log on disk.
 	LogErr error
-	// Rival names another daemon that pushes to the same proxy; "" when there is none.
+	// OtherDaemon identifies a second daemon that pushes to the same nginx, or is empty.
 	Rival string
-	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
+	// TooLarge names the objects that are too large to push. nginx keeps their previous versions.
 	TooLarge []string
 
-	// Err is why the last pass failed; nil when it did not.
+	// Err is the error of the last pass, if it failed.
 	Err error
 	// LastPass is when the last successful pass ended.
 	LastPass time.Time
 	// LastReload is zero when there was none.
 	LastReload Reload
 
-	// Passes, Pushes and Failures (of passes) count since the start; so do Reloads, by reason. A
-	// reload with two reasons counts under both; ReloadCount counts it once.
+	// These counters start at zero with the daemon. Failures counts failed passes. Reloads counts reloads by reason, so a reload with two
+	// reasons counts twice there, but only once in ReloadCount.
 	Passes, Pushes, Failures, ReloadCount uint64
 	Reloads                               map[plan.Reason]uint64
 }
@@ -63,13 +64,14 @@ type Reload struct {
 	Time    time.Time
 	Reasons []plan.Reason
 	Took    time.Duration
-	// Err is why it failed; nil when it did not.
+	// Err is set if the reload failed.
 	Err error
 }
 
 // Status gives the newest snapshot. It may be called from any goroutine.
 func (l *Loop) Status() Status { return *l.status.Load() }
 
+// publish makes the loop's current state visible to Status.
 func (l *Loop) publish() {
 	s := l.now
 	s.Applied = l.applied.Revision

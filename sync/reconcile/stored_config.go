@@ -8,17 +8,20 @@ import (
 	"headgate/internal/statefile"
 )
 
-// storedConfig is the stored description of the applied configuration. After a restart of the daemon it avoids a needless reload, and after a boot
-// it provides the profiles that the state log needs. It holds the private keys of TLS identities, and only its file mode protects them.
+// storedConfig describes the last applied nginx.conf, and is stored on disk. After a restart of the daemon, it avoids a needless reload.
+// After a reboot, it is used to render an nginx.conf that fits the stored routes. The file contains private keys for TLS to backends,
+// and is protected only by its mode.
 type storedConfig struct {
-	Generation  string            `json:"generation"`
+	// Generation is the ID of the nginx.conf.
+	Generation string `json:"generation"`
+	// ProfileList has the combinations of buffer, protocol and TLS settings that routes use. Profiles maps their names to hashes.
 	Profiles    map[string]string `json:"profiles"`
 	ProfileList []model.Profile   `json:"profileList"`
-	// Identities and FastCGI are what ProfileList names.
+	// Identities (TLS settings for backends) and FastCGI are the objects that the profiles refer to.
 	Identities []identity       `json:"identities,omitempty"`
 	FastCGI    []*model.FastCGI `json:"fastcgi,omitempty"`
 	HostTLS    model.HostTLS    `json:"hostTLS,omitzero"`
-	// Default is the default profile, which is inlined.
+	// Default is the profile of routes without special settings.
 	Default    model.Profile `json:"default"`
 	Listeners  []string      `json:"listeners"`
 	LogPhase   bool          `json:"logPhase"`
@@ -27,7 +30,7 @@ type storedConfig struct {
 	StateBytes int64         `json:"stateBytes"`
 
 	Passthrough bool `json:"passthrough,omitempty"`
-	// Opened is what Gateways have added to the configured listeners.
+	// Opened lists the listeners that Gateways have added to the configured listeners.
 	Opened []model.Listener `json:"opened,omitempty"`
 }
 
@@ -42,7 +45,7 @@ func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) stor
 	return m
 }
 
-// identity adds the certificate, key and CA, which model.Identity leaves out of JSON.
+// storedIdentity is a model.Identity whose JSON includes the certificate, key and CA. model.Identity itself omits them.
 type identity struct {
 	model.Identity
 	// These shadow the fields of Identity.
@@ -69,7 +72,7 @@ func (m storedConfig) config() nginxconf.Config {
 	}
 }
 
-// readStoredConfig returns the zero memory if there is no file. It changes nothing, so other processes may call it.
+// readStoredConfig returns the zero value if the file does not exist. It writes nothing, so other processes may call it.
 func readStoredConfig(path string) (storedConfig, error) {
 	return statefile.Read(path, statefile.JSON[storedConfig])
 }

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/plan"
 )
 
-// correctStoredState replaces single objects of the last known good state, while no source is complete. All other objects stay.
+// correctStoredState runs after a restart, while the cluster has not been read completely and nginx serves the state stored on disk.
+// It pushes the replacements from Config.Corrections, such as upstreams with updated endpoints, and leaves all other objects as they are.
 func (l *Loop) correctStoredState(ctx context.Context) error {
 	if l.cfg.Corrections == nil || l.result != nil {
 		return nil
@@ -25,6 +26,7 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	if !l.applied.Known || len(l.applied.Pointers) == 0 {
 		return errors.New("the stored endpoints cannot be corrected, because the proxy does not serve the state log")
 	}
+	// A "pointer" is an object's name in nginx's shared memory. Keep marks an object as unchanged.
 	var objects []*luastate.Object
 	for _, pointer := range slices.Sorted(maps.Keys(l.applied.Pointers)) {
 		object, isCorrected := corrections[pointer]
@@ -39,7 +41,8 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 		return nil
 	}
 	err := l.push(ctx, state, delta)
-	// The first build must compare all objects, because this state has not described them.
+	// This state has no data for the kept objects, so it cannot be the base of an incremental comparison. Make the first build compare
+	// all objects.
 	l.applied.State = luastate.State{}
 	l.logged = false
 	return err

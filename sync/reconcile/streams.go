@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Streams keeps the stream process equal to the model; *relayproc.Keeper does.
+// Streams configures the stream process, headgate's TCP proxy for TLS passthrough and the PROXY protocol.
 type Streams interface {
 	// Changed signals that Problems has changed.
 	Changed() <-chan struct{}
@@ -24,7 +24,8 @@ func (l *Loop) streamsChanged() <-chan struct{} {
 	return l.cfg.Streams.Changed()
 }
 
-// applyStreams runs before the proxy is updated, because the stream process must know a host before nginx hands it connections.
+// applyStreams updates the stream process, and adds its problems to the build result. It must run before nginx is updated, because the
+// stream process must know a hostname before nginx passes it connections for that name.
 func (l *Loop) applyStreams(ctx context.Context, r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if l.cfg.Streams == nil {
 		return r

@@ -2,14 +2,16 @@ package reconcile
 
 import "time"
 
-// Ways finds out how pods are reached, and the Builder asks it; *podreach.Keeper does.
+// Reachability probes the network paths from this host to the pods. The Builder uses the results to choose between pod IPs and NodePorts.
+// The package podreach implements it.
 type Ways interface {
 	Changed() <-chan struct{}
-	// Waiting is true while first results of probes are outstanding.
+	// Waiting is true until the first probe results have arrived.
 	Waiting() bool
 }
 
-// waysTimeout is enough to probe the default route, a route of headgate's and the NodePorts one after the other.
+// probeWaitTimeout is long enough for three probes in a row: through the default route, through an IP route that headgate has added,
+// and through the NodePorts.
 const waysTimeout = 8 * time.Second
 
 func (l *Loop) waysChanged() <-chan struct{} {
@@ -19,8 +21,8 @@ func (l *Loop) waysChanged() <-chan struct{} {
 	return l.cfg.Ways.Changed()
 }
 
-// waitForWays holds the first pass back for the first probes: without them it would replace the working peers that the proxy has,
-// such as NodePorts, by pods that do not answer.
+// mustWaitForProbes reports whether the first build after a start has to wait for the probes. Without their results, it could replace
+// endpoints that work, such as NodePorts, with unreachable pod IPs.
 func (l *Loop) waitForWays() bool {
 	return l.cfg.Ways != nil && l.result == nil && l.cfg.Ways.Waiting() && l.holdFirstPass(waysTimeout)
 }
