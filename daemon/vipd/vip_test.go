@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 
 func moment() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
-// healthy is a host that owns one of two VIPs and hears its member.
+// healthyStatus returns the status of a host that owns one of two VIPs and receives heartbeats from the other host.
 func healthy() vipclient.Status {
 	at := moment()
 	s := vipclient.Status{
@@ -72,10 +72,12 @@ func healthy() vipclient.Status {
 	return s
 }
 
-// broken has everything that can be wrong at once.
+// brokenStatus returns a status with as many simultaneous problems as possible.
 func broken() vipclient.Status {
 	s := healthy()
-	s.Ready, s.Health, s.Draining, s.Stopping, s.Lasting, s.Stalls = false, "the proxy says nothing for 100ms", true, true, true, 2
+	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
+	s.Draining, s.Stopping, s.Lasting = true, true, true
+	s.Stalls = 2
 	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: moment(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
 	s.VIPs[1].Owner, s.VIPs[1].Wants, s.VIPs[1].Manual = "", "waits for the proxy", true
 	s.Members = []speaker.MemberStatus{
@@ -91,7 +93,7 @@ func broken() vipclient.Status {
 	return s
 }
 
-// The tests of cmd/headgate/text print the same files.
+// The golden files are also the input of the tests that format the status for the command line.
 func TestJSON(t *testing.T) {
 	for name, s := range map[string]vipclient.Status{"healthy": healthy(), "broken": broken()} {
 		t.Run(name, func(t *testing.T) {
@@ -117,6 +119,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
+// The metrics must reflect the status, include every documented metric, and pass the Prometheus linter.
 func TestMetrics(t *testing.T) {
 	families, err := registry(func() vipclient.Status {
 		s := broken()
@@ -161,7 +164,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// fakeHost is a kernel and a wire on which nobody else is.
+// fakeHost replaces the kernel and the network. No other machine responds to its probes.
 type fakeHost struct {
 	mu   sync.Mutex // guards held
 	held []speaker.Address
@@ -187,7 +190,8 @@ func (*fakeHost) Probe(context.Context, speaker.Address) (net.HardwareAddr, bool
 	return nil, false, nil
 }
 
-// serveProcess runs a speaker on a fake host, with the real socket.
+// startTestProcess runs a speaker (the state machine that moves VIPs) on a fake host, behind a real command socket. It returns once
+// the host, edge1, owns the VIP "web".
 func serveProcess(t *testing.T) config.Config {
 	t.Helper()
 	c := config.Default()
@@ -221,6 +225,7 @@ func serveProcess(t *testing.T) config.Config {
 	return c
 }
 
+// The commands run in order against a single host, so each sees the effect of the previous ones.
 func TestCommands(t *testing.T) {
 	c := serveProcess(t)
 	paths := vipclient.PathsOf(c)
@@ -251,13 +256,14 @@ func TestCommands(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(paths.Drained); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the mark of the drain is left: %v", err)
+		t.Errorf("the drain marker file still exists: %v", err)
 	}
+	// While the process runs, its lock keeps out both a second process and Cleanup.
 	if _, err := openSocket(t.Context(), paths); !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), fmt.Sprintf("PID %d holds", os.Getpid())) {
 		t.Errorf("a second process: %v", err)
 	}
 	if _, err := Cleanup(c, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrRunning) {
-		t.Errorf("cleaned up under a process that lives: %v", err)
+		t.Errorf("Cleanup while the process is running: %v", err)
 	}
 }
 
@@ -272,7 +278,8 @@ func TestNobodyAnswers(t *testing.T) {
 	}
 }
 
-// While nobody else could take the VIPs a cleanup leaves them.
+// The addresses get a long lifetime while no other host could take them over, and a marker file records this. Cleanup must then leave
+// them in place. With the usual short lifetime, it removes them.
 func TestCleanupKeepsWhatNobodyCouldTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
@@ -291,12 +298,13 @@ func TestCleanupKeepsWhatNobodyCouldTake(t *testing.T) {
 	}
 }
 
-// The hook gets keepalived's arguments, in the order of the transitions, and no shell sees them.
+// The vip.notify hook runs once per transition, in order, with the same arguments as a keepalived notify script. No shell interprets
+// the arguments, so "first; rm" and "$(id)" arrive unchanged.
 func TestHooks(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "told")
 	script := filepath.Join(dir, "hook")
-	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil { //nolint:gosec // a program
+	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil { //nolint:gosec // the script must be executable
 		t.Fatal(err)
 	}
 	h := newHooks([]string{script, "first; rm"}, slog.New(slog.DiscardHandler))
@@ -310,7 +318,7 @@ func TestHooks(t *testing.T) {
 		h.notifyOf(tr)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // what waits is told anyway
+	cancel() // run still delivers the queued transitions before it returns
 	if err := h.run(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -325,11 +333,12 @@ func TestHooks(t *testing.T) {
 	}
 }
 
-// A hook that fails, or that does not exist, is told with what it said, and holds nothing up.
+// The log must report a hook that fails (with its output), a hook that does not exist, and a full queue.
 func TestHooksThatFail(t *testing.T) {
 	var log bytes.Buffer
 	for _, argv := range [][]string{{"/bin/ls", "/no-such-folder"}, {"/no-such-program"}} {
 		h := newHooks(argv, slog.New(slog.NewTextHandler(&log, nil)))
+		// Overflow the queue, and then discard all entries but one, so that the hook runs only once.
 		for range maxWaiting + 1 {
 			h.notifyOf(speaker.Transition{VIP: "web", To: speaker.Active})
 		}
@@ -349,8 +358,8 @@ func TestHooksThatFail(t *testing.T) {
 	}
 }
 
-// A hook that hangs holds the stop of the process up for a moment only, with all that it has started; what it was not told is
-// told in the log.
+// At shutdown, a hanging hook and its children are killed after a short grace period. The log lists the undelivered transitions, and
+// contains only a small part of the hook's megabyte of output.
 func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	var log bytes.Buffer
 	late := filepath.Join(t.TempDir(), "late")
@@ -373,6 +382,7 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	}
 }
 
+// Each case maps a host's gossip metadata to its heartbeat address and its own IP addresses. The default heartbeat port is 7947.
 func TestMemberOf(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.2:7946")
 	for meta, want := range map[string]string{
