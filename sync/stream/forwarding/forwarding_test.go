@@ -17,10 +17,11 @@ import (
 	"headgate/gateway/forward"
 )
 
-// fakeProcess is a Server and its kernel, without a socket.
+// fakeVIPProcess stands in for the process to which the daemon's Client sends the TCP and UDP services. It is both the Client's HTTP
+// transport and the Server's Kernel.
 type fakeProcess struct {
-	server  chan *Server // holds the present one
-	applied chan forward.Desired
+	server  chan *Server         // holds the current Server, or nil while the process is down
+	applied chan forward.Desired // receives each state that is applied to the kernel
 }
 
 func (p fakeProcess) Apply(_ context.Context, d forward.Desired) { p.applied <- d }
@@ -38,6 +39,7 @@ func (p fakeProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
+// desiredWithPorts returns a state that has, for each port N, the address 192.0.2.N and a service on it.
 func desire(ports ...uint16) forward.Desired {
 	var lines []line
 	for _, port := range ports {
@@ -59,13 +61,14 @@ func TestAcrossARestart(t *testing.T) {
 				t.Fatalf("the kernel does not have %v when Set returns", d)
 			}
 		}
+		// Stop the process.
 		<-p.server
 		p.server <- nil
-		time.Sleep(2 * restartGrace) // of the fake clock
+		time.Sleep(2 * restartGrace) // on the fake clock
 		if c.Trouble() == "" {
 			t.Error("a missing VIP process is not reported")
 		}
-		for range 2 { // the second restart falls between two calls
+		for range 2 { // the second restart happens between two requests, so no connection fails
 			<-p.server
 			p.server <- &Server{Kernel: p, Rest: func() {}}
 			got := <-p.applied
@@ -76,6 +79,7 @@ func TestAcrossARestart(t *testing.T) {
 	})
 }
 
+// Truncated or malformed input must be rejected, both as a request and as the stored file.
 func TestDamagedInputChangesNothing(t *testing.T) {
 	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
 		s, w := &Server{File: filepath.Join(t.TempDir(), "services"), Rest: func() {}, Log: slog.New(slog.DiscardHandler)}, httptest.NewRecorder()
@@ -86,12 +90,15 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 	}
 }
 
+// If the daemon marks its BGP configuration (Peering) as incomplete, the stored one stays in use. A complete one replaces it, even if
+// it is empty.
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
 	p, known := fakeProcess{applied: make(chan forward.Desired, 1)}, bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
 	}
+	// Each step is the configuration that is sent, and the one that must be applied.
 	for _, step := range [][2]bgpconfig.Plan{{{Incomplete: true}, known}, {{}, {}}} {
 		var body strings.Builder
 		_ = writeLines(&body, difference(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)

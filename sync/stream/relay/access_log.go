@@ -13,27 +13,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxEntries bounds what waits for the disk, for each namespace.
+// maxEntries limits the buffered access log lines of each namespace. Further lines are dropped until the next flush.
 const maxEntries = 32 << 10
 
-// entry is a line of the access log.
+// accessLogEntry describes one finished TCP connection or UDP session.
 type entry struct {
 	Time time.Time `json:"time"`
 	Key
 	Client   netip.AddrPort   `json:"client"`
-	Peers    []netip.AddrPort `json:"peers,omitempty"`
+	Peers    []netip.AddrPort `json:"peers,omitempty"` // the endpoints that were tried, in order
 	Result   outcome          `json:"result"`
 	BytesIn  uint64           `json:"bytesIn"`
 	BytesOut uint64           `json:"bytesOut"`
 	Seconds  float64          `json:"seconds"`
 }
 
-// accessLog collects entries, so that no loop waits for a disk.
+// accessLog buffers entries in memory, so that the event loops never wait for the disk.
 type accessLog struct {
-	mu      sync.Mutex // guards all
+	mu      sync.Mutex // guards all fields
 	path    string
 	entries []entry
-	counts  map[string]int // by namespace, dropped ones included
+	counts  map[string]int // entries per namespace since the last flush, including dropped ones
 }
 
 func (a *accessLog) setPath(path string) {
@@ -42,6 +42,7 @@ func (a *accessLog) setPath(path string) {
 	a.path = path
 }
 
+// add records a finished connection or session, if its service has access logging enabled.
 func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
 	if !v.service.AccessLog {
 		return
@@ -57,7 +58,7 @@ func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
 	}
 }
 
-// flush writes the entries to the file, or else to log.
+// flush appends the buffered entries to the file. If there is no file, or it cannot be written, they go to log.
 func (a *accessLog) flush(log *slog.Logger) {
 	a.mu.Lock()
 	path := a.path

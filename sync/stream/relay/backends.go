@@ -8,24 +8,24 @@ import (
 	"headgate/gateway/model"
 )
 
-// backend is a Backend that is being served.
+// backend is the runtime state of one weighted destination of a TCP, UDP or TLS route.
 type backend struct {
 	Backend
-	balancer balancer
-	credit   int64
+	balancer balancer // picks an endpoint within this backend
+	credit   int64    // current weight in the smooth weighted round robin among backends
 }
 
-// split shares the connections of a stream among its backends, by weight.
+// trafficSplit distributes a route's connections among its backends by weight.
 type split struct {
-	// These change only under pause.
+	// These fields change only while all event loops are paused.
 	backends []*backend
 	total    int64
-	sticky   bool
+	sticky   bool // at least one backend has client IP affinity
 
-	mu sync.Mutex // guards the credits; loops pick at the same time
+	mu sync.Mutex // guards the backends' credits, because several event loops call pick concurrently
 }
 
-// named returns the backend of an upstream, or a new one without peers.
+// findOrNew returns the existing backend for an upstream, or else an empty one.
 func (s *split) named(id model.UpstreamID) *backend {
 	if at := slices.IndexFunc(s.backends, func(b *backend) bool { return b.Upstream == id }); at >= 0 {
 		return s.backends[at]
@@ -33,6 +33,8 @@ func (s *split) named(id model.UpstreamID) *backend {
 	return &backend{}
 }
 
+// update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxBound is the number
+// of sticky clients that all backends together may remember.
 func (s *split) update(wanted []Backend, maxBound int) {
 	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool { return b.Upstream == want.Upstream && b.Weight == want.Weight })
 	var next []*backend
@@ -51,7 +53,8 @@ func (s *split) update(wanted []Backend, maxBound int) {
 	s.backends = next
 }
 
-// pick is smooth weighted round robin. With session affinity, the client's address decides, in the same way on all hosts.
+// pick selects a backend by smooth weighted round robin. With session affinity, it hashes the client's address instead, which gives
+// the same result on all edge hosts. If all weights are 0, it returns a backend without endpoints.
 func (s *split) pick(client netip.Addr) *backend {
 	switch {
 	case s.total == 0:

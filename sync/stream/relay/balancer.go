@@ -11,17 +11,19 @@ import (
 	"time"
 )
 
-// avoidFor is how long a peer gets no connections after one has failed, as long as there are other peers.
+// avoidFor is how long an endpoint is skipped after a failed connection, as long as other endpoints are available.
 const avoidFor = 5 * time.Second
 
-// balancer picks the peers of one backend: by smooth weighted round robin, or by the client's address.
+// balancer selects an endpoint (peer) of one backend for each TCP connection or UDP session. It uses smooth weighted round robin, or a
+// hash of the client's address if the backend has session affinity.
 type balancer struct {
-	mu        sync.Mutex // guards all; loops pick at the same time
+	mu        sync.Mutex // guards all fields, because several event loops call pick concurrently
 	peers     []*peer
 	byAddress map[netip.AddrPort]*peer
-	clusters  []*cluster // nil with one cluster
-	affinity  time.Duration
-	// bound keeps clients with their peer when others are added. Beyond maxBound clients, the hash alone decides.
+	clusters  []*cluster    // nil if all peers are in one Kubernetes cluster
+	affinity  time.Duration // how long a client sticks to its peer; 0 disables affinity
+	// bound remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound clients. For
+	// further clients, only the hash decides.
 	bound    map[netip.Addr]binding
 	maxBound int
 }
@@ -29,10 +31,11 @@ type balancer struct {
 type peer struct {
 	Peer
 	hash       uint64
-	credit     int
+	credit     int // current weight in the smooth weighted round robin
 	avoidUntil time.Time
 }
 
+// binding ties a client to a peer. It is saved across upgrades.
 type binding struct {
 	Peer  netip.AddrPort `json:"Peer"`
 	Until time.Time      `json:"Until"`
@@ -67,7 +70,7 @@ func (b *balancer) updatePeers(wanted []Peer) {
 	}
 }
 
-// pick returns a peer that is not among the tried ones.
+// pick returns a peer that is not in tried. It uses a peer that has recently failed only if there is no other.
 func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time) (netip.AddrPort, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,6 +85,7 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	return p.Address, true
 }
 
+// pickEligible returns the client's bound peer if that is still eligible. Otherwise it selects another, and binds the client to it.
 func (b *balancer) choose(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
 		return b.place(client, tried, eligible)
@@ -97,7 +101,7 @@ func (b *balancer) choose(client netip.Addr, tried []netip.AddrPort, now time.Ti
 	return p
 }
 
-// place picks the peer of a client that is not bound to one.
+// pickUnbound selects a peer without regard to bindings. With several clusters, it selects the cluster first.
 func (b *balancer) place(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
 	if b.clusters == nil {
 		return b.among(b.peers, client, eligible)
@@ -133,13 +137,14 @@ func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 
 // rendezvous is weighted rendezvous hashing. It gives the same peer on every edge host.
 func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
-	const golden = 0x9e3779b97f4a7c15
+	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio, a common multiplier for mixing bits
 	var best *peer
 	highest := -1.0
 	key := hashOf(client.AsSlice())
 	for _, p := range peers {
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
+		// Map the top 53 bits to a uniform value u in [0, 1). The highest weight / -ln(u) selects peers in proportion to their weights.
 		score := float64(p.Weight) / -math.Log(float64(h>>11)/(1<<53))
 		if score > highest && eligible(p) {
 			best = p

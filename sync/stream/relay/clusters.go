@@ -8,17 +8,18 @@ import (
 	"headgate/gateway/model"
 )
 
-// Cluster is one of several clusters that serve a backend (model.Clusters).
+// Cluster holds the endpoints (peers) that a backend has in one of several Kubernetes clusters.
 type Cluster struct {
 	Name string `json:"name"`
-	// Weight is 0 for a cluster that gets no first tries. It still keeps its UDP sessions, and the clients that are bound to its peers.
+	// Weight is the cluster's share of new connections. A cluster with weight 0 still keeps its existing UDP sessions and sticky clients.
 	Weight uint16 `json:"weight,omitempty"`
-	// Standby is set for a cluster that gets connections when those with a weight fail.
+	// Standby is set for a cluster that gets connections only when the weighted clusters fail.
 	Standby bool   `json:"standby,omitempty"`
 	Peers   []Peer `json:"peers,omitempty"`
 }
 
-// clustersOf returns the clusters that get new connections or are healthy. It returns nil for an upstream in one cluster.
+// clustersOf returns an upstream's clusters that either get a share of the traffic or are healthy. It returns nil for a single-cluster
+// upstream.
 func clustersOf(u *model.Upstream) []Cluster {
 	if u.Clusters == nil {
 		return nil
@@ -48,7 +49,7 @@ func (b *Backend) allPeers() []Peer {
 	return peers
 }
 
-// hasUntried reports whether a retry can find a peer.
+// hasUntried reports whether there is a peer left for a retry.
 func (b *Backend) hasUntried(tried []netip.AddrPort) bool {
 	if len(b.Clusters) == 0 {
 		return len(tried) < len(b.Peers)
@@ -57,15 +58,15 @@ func (b *Backend) hasUntried(tried []netip.AddrPort) bool {
 	return slices.ContainsFunc(b.Clusters, func(c Cluster) bool { return c.inUse() && slices.ContainsFunc(c.Peers, untried) })
 }
 
-// cluster is a Cluster that is being served.
+// cluster is the runtime state of a Cluster.
 type cluster struct {
 	Cluster
 	peers []*peer
-	// turn stands for the cluster in the algorithms that pick peers, so that they can pick clusters, too.
+	// asPeer represents the cluster as a peer, so that the algorithms which select peers can also select clusters.
 	turn peer
 }
 
-// updateClusters follows the update of b.byAddress.
+// updateClusters replaces the clusters. It must be called after updatePeers, because it uses b.byAddress.
 func (b *balancer) updateClusters(wanted []Cluster) {
 	same := slices.EqualFunc(b.clusters, wanted, func(c *cluster, want Cluster) bool { return c.Name == want.Name && c.Weight == want.Weight })
 	var clusters []*cluster
@@ -82,8 +83,8 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	b.clusters = clusters
 }
 
-// rank orders the clusters for a try; the lowest goes first. A retry prefers a cluster that it has not tried. A standby comes after
-// clusters with one failed try, which may be the fault of one pod, and before those with two.
+// rank returns a cluster's priority for the next connection attempt; lower is better. Each failed attempt makes a cluster less
+// preferred. A standby ranks after a cluster with one failure, which may be the fault of a single pod, but before a cluster with two.
 func (c *cluster) rank(tried []netip.AddrPort) int {
 	const perFailure, ofStandby = 2, 3
 	rank := 0
@@ -98,7 +99,8 @@ func (c *cluster) rank(tried []netip.AddrPort) int {
 	return rank
 }
 
-// pickCluster returns the peers of the cluster that gets a try, or nil if no cluster in use has an eligible peer.
+// pickCluster selects one of the best-ranked clusters by weight, and returns its peers. It returns nil if no cluster in use has an
+// eligible peer.
 func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
 	var best []*peer
 	lowest := math.MaxInt

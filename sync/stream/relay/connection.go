@@ -11,37 +11,40 @@ import (
 )
 
 const (
-	// prefaceTimeout bounds the wait for a PROXY header or a ClientHello, and maxPreface their size.
+	// The preface is the data that must be read before a backend can be chosen: a PROXY header, a TLS ClientHello, or both. These
+	// constants limit its time and size.
 	prefaceTimeout = 10 * time.Second
 	maxPreface     = 32 << 10
 	connectTimeout = 5 * time.Second
-	// retryTimeout holds where another peer can be tried. It allows for one lost SYN.
+	// retryTimeout replaces connectTimeout if another endpoint can be tried. It allows for one lost SYN.
 	retryTimeout = 2 * time.Second
 
 	socketEvents = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLPRI | unix.EPOLLET
 )
 
-// flow is who has connected to which address.
+// flow is a client's address, and the address to which the client has connected.
 type flow struct {
 	Client netip.AddrPort `json:"Client"`
 	Local  netip.AddrPort `json:"Local"`
 }
 
-// visit is what TCP connections and UDP sessions have in common. Here and in both of them, exported fields outlive an upgrade.
+// visit is the state that TCP connections and UDP sessions have in common. The exported fields of all three types are saved as JSON
+// when the relay upgrades its binary.
 type visit struct {
 	service *service
-	// backend is nil until it is picked. Upstream names it for the next binary.
+	// backend is nil until one is picked. After an upgrade, it is found again through Upstream.
 	backend  *backend
 	Upstream model.UpstreamID `json:"Upstream,omitempty"`
-	// flow is what a PROXY header says, if there is one.
+	// flow comes from the PROXY header if there is one, and otherwise from the socket.
 	flow
 	Started  time.Time `json:"Started"`
 	Deadline time.Time `json:"Deadline"`
-	// Tried are the peers so far; the last one is in use.
+	// Tried lists the endpoints (peers) that were tried. The last one is in use.
 	Tried []netip.AddrPort `json:"Tried"`
 }
 
-// admit counts the visit for a service, and says whether it may go on.
+// admit assigns the connection to a service and counts it. It returns served if the source ranges and the connection limit allow it to
+// proceed.
 func (v *visit) admit(s *service, sender netip.Addr) outcome {
 	v.service = s
 	s.hold()
@@ -68,7 +71,8 @@ func (v *visit) mayRetry() bool {
 	return v.service.Retry && len(v.Tried) < tries && v.backend.hasUntried(v.Tried)
 }
 
-// dialNext starts to connect to the first peer, or to another one after a failure.
+// dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket, or the reason
+// why no peer is left.
 func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
 	for {
 		if len(v.Tried) > 0 {
@@ -89,17 +93,19 @@ func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
 	}
 }
 
-// connection is a TCP connection of a client (Front), and the one to its peer (Back).
+// connection is a proxied TCP connection. Front is the client's socket, and Back the peer's. An event loop drives it through these
+// steps: read the preface, TLS handshake with the client, connect, TLS handshake with the peer, and copy. The preface and the
+// handshakes are optional.
 type connection struct {
 	visit
-	// Sender is the address that source ranges apply to.
+	// Sender is the address that is checked against the source ranges.
 	Sender      netip.Addr `json:"Sender"`
-	NeedsHeader bool       `json:"NeedsHeader"`
-	NeedsName   bool       `json:"NeedsName"`
+	NeedsHeader bool       `json:"NeedsHeader"` // the PROXY header has not been read yet
+	NeedsName   bool       `json:"NeedsName"`   // the TLS server name (SNI) has not been read yet
 	Connected   bool       `json:"Connected"`
 	Front       side       `json:"Front"`
 	Back        side       `json:"Back"`
-	// PeerTLS is set if the peer expects TLS from the gateway. Handshake is nil unless one is under way.
+	// PeerTLS is set if the gateway must use TLS towards the peer. Handshake is set only during a handshake.
 	PeerTLS   bool       `json:"PeerTLS,omitempty"`
 	Handshake *handshake `json:"Handshake,omitempty"`
 }
@@ -120,7 +126,7 @@ func (c *connection) start(l *loop, s *service) {
 	}
 }
 
-// join makes the connection one of the loop's.
+// register adds the connection's sockets and its deadline to an event loop.
 func (c *connection) join(l *loop) error {
 	c.Front.of, c.Back.of = c, c
 	l.load.Add(1)
@@ -132,7 +138,7 @@ func (c *connection) join(l *loop) error {
 	return err
 }
 
-// readPreface reads what must be known before a peer is picked.
+// readPreface reads the available data from the client, and proceeds once the preface is complete.
 func (c *connection) readPreface(l *loop) {
 	ended := false
 	for !ended {
@@ -144,7 +150,7 @@ func (c *connection) readPreface(l *loop) {
 		ended = n == 0 || len(c.Front.Pending) >= maxPreface
 	}
 	switch how, err := c.parsePreface(l); {
-	case errors.Is(err, errIncomplete) && !ended:
+	case errors.Is(err, errIncomplete) && !ended: // wait for more data
 	case how != served:
 		c.end(l, how)
 	default:
@@ -171,11 +177,13 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return badName, err
 	}
 	c.NeedsName = false
+	// Move the connection from the port's placeholder service to the service of its server name.
 	c.service.release(served)
 	return c.admit(li.services.find(name), c.Sender), nil
 }
 
-// begin picks the backend. A connection that it cannot take is refused before any handshake.
+// route picks the backend, and then terminates TLS or connects. If the backend has no peers, the connection is rejected without a
+// handshake.
 func (c *connection) begin(l *loop) {
 	if c.pickBackend(); len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
 		c.beginHandshake(l, &handshake{})
@@ -184,7 +192,8 @@ func (c *connection) begin(l *loop) {
 	c.forward(l)
 }
 
-// forward puts the PROXY header before what was read so far, and connects. With TLS, the header goes before the handshake instead.
+// forward connects to a peer. If the backend expects a PROXY header, it is put before the buffered client data. With TLS to the peer,
+// the header is sent before the handshake instead.
 func (c *connection) forward(l *loop) {
 	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
 	if c.PeerTLS = c.backend.Identity != ""; !c.PeerTLS && c.backend.SendProxy != 0 {
@@ -216,7 +225,7 @@ func (c *connection) connect(l *loop) {
 	}
 }
 
-// advance does what the events of one side allow.
+// advance handles the epoll events of one socket according to the connection's current step.
 func (c *connection) advance(l *loop, s *side, events uint32) {
 	switch {
 	case c.Connected:
@@ -226,9 +235,9 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 	case c.Handshake != nil:
 		c.awaitHandshake(l, s)
 		return
-	case s == &c.Front:
+	case s == &c.Front: // still connecting, so the client's data must wait
 		return
-	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // a peer may say why it refuses, and reset
+	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // retry, unless the peer sent an error message before its reset
 		c.connect(l)
 		return
 	case c.PeerTLS:
@@ -245,9 +254,10 @@ func hasData(fd int) bool {
 	return err == nil && n > 0
 }
 
+// sweep is called periodically to enforce the deadline of the current step.
 func (c *connection) sweep(l *loop) {
 	switch {
-	case c.Connected: // only now, which saves short connections the cost
+	case c.Connected: // enabling keepalive this late saves the system calls for short connections
 		keepAlive(c.Front.FD)
 		keepAlive(c.Back.FD)
 		delete(l.timed, c)
@@ -263,8 +273,9 @@ func (c *connection) sweep(l *loop) {
 	}
 }
 
+// end closes both sockets, and records the result in the access log and the counters.
 func (c *connection) end(l *loop, how outcome) {
-	if how != served { // a reset, so that the client does not take it for an empty answer
+	if how != served { // send a TCP reset, so that the client does not mistake the failure for an empty response
 		_ = unix.SetsockoptLinger(c.Front.FD, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
 	l.close(c.Front.FD)

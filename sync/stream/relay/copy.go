@@ -8,32 +8,35 @@ import (
 )
 
 const (
-	// readSize is what is copied through memory. If there is more, it is spliced, in pieces of spliceSize. That is also the most that
-	// a connection holds for a slow receiver.
+	// A read copies up to readSize bytes through user space. If it fills the buffer, the following data is moved with splice(2), up to
+	// spliceSize at a time. So a connection buffers at most spliceSize bytes per direction for a slow receiver.
 	readSize   = 16 << 10
 	spliceSize = 128 << 10
 	// maxRounds bounds the reads for one event, so that a fast connection does not starve the others.
 	maxRounds = 16
 )
 
-// side is one socket of a connection, and the state of what is read from it.
+// side is one of the two sockets of a proxied TCP connection, with the state of the data that flows from it to the other. Its exported
+// fields are saved when the relay upgrades its binary.
 type side struct {
 	FD int `json:"FD"`
 	// Pending was read from this side, and is not yet written to the other.
 	Pending []byte `json:"Pending,omitempty"`
 	Bytes   uint64 `json:"Bytes"`
-	// Done is set once nothing more goes from this side to the other, and Told once the other was sent a FIN for it.
+	// Done is set once no more data flows from this side. FINSent is set once that was passed on to the other side as a FIN.
 	Done bool `json:"Done"`
 	Told bool `json:"Told"`
 
 	of                 *connection
-	readable, writable bool
-	// drain is set if a short read does not prove that nothing is left: a FIN or urgent data follows, without another event.
+	readable, writable bool // remembered here, because epoll is edge-triggered
+	// mustDrain is set if a short read does not prove that the socket is empty, because a FIN or urgent data may follow without another
+	// event.
 	drain bool
 	// broken is set if nothing can be written any more.
 	broken bool
 }
 
+// ready records the socket's epoll events, and lets the connection proceed.
 func (s *side) ready(l *loop, events uint32) {
 	s.drain = s.drain || events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0
 	s.readable = s.readable || s.drain || events&unix.EPOLLIN != 0
@@ -47,7 +50,7 @@ func (s *side) count(n int, total *atomic.Uint64) {
 	total.Add(uint64(n))
 }
 
-// copy moves what can be moved in both directions. Each direction ends by itself (half-close).
+// copy transfers the available data in both directions. Each direction ends independently, so half-closed connections work.
 func (c *connection) copy(l *loop) {
 	l.pump(&c.Front, &c.Back, &c.service.bytesIn)
 	l.pump(&c.Back, &c.Front, &c.service.bytesOut)
@@ -66,6 +69,7 @@ func (s *side) passEnd(to *side) {
 	}
 }
 
+// pump transfers data in one direction until a socket would block, or for maxRounds. It adds the bytes to total.
 func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 	bulk := false
 	for range maxRounds {
@@ -98,12 +102,13 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			from.readable = bulk || from.drain
 		}
 	}
-	// This repeats the events of both sockets, after those of the other connections. It fails only for a closed socket.
+	// More data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections. That fails only for a
+	// closed socket.
 	_ = l.control(unix.EPOLL_CTL_MOD, from.FD, socketEvents)
 	_ = l.control(unix.EPOLL_CTL_MOD, to.FD, socketEvents)
 }
 
-// write returns what did not fit, or nil.
+// write sends as much of b as the socket accepts, and returns the rest.
 func (s *side) write(b []byte) []byte {
 	n, errno := send(s.FD, b)
 	switch {
@@ -117,7 +122,8 @@ func (s *side) write(b []byte) []byte {
 	return b[n:]
 }
 
-// spliceOnce moves bytes without copying them. What the receiver does not take leaves the pipe too, since all connections share it.
+// spliceOnce moves data through the loop's pipe without copying it, and returns the number of bytes read. All connections share that
+// pipe, so any bytes that the receiver does not accept are read out of it into from.Pending.
 func (l *loop) spliceOnce(from, to *side) int {
 	n := splice(from.FD, l.pipe[1], spliceSize)
 	if n == 0 {

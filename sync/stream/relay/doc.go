@@ -1,4 +1,5 @@
-// Package relay is `headgate stream run`: it copies TCP connections and UDP datagrams between clients and peers, for the
-// streams that the kernel cannot forward alone. It serves the table that it is given and knows nothing of the cluster.
-// docs/design/0016-the-stream-process.md explains the choices.
+// Package relay implements `headgate stream run`, a user-space TCP and UDP proxy. It serves the routes (streams) that the kernel
+// cannot forward by itself, such as those with TLS passthrough, TLS termination or the PROXY protocol.
+// It does not read the Kubernetes cluster. The daemon sends it a Table with all streams and their endpoints.
+// docs/design/0016-the-stream-process.md explains the design.
 package relay

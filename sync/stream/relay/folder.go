@@ -13,15 +13,15 @@ import (
 	"headgate/internal/socket"
 )
 
-// folder is the descriptors of the lock and the two unix sockets. They stay open during an upgrade, so that callers wait and no
-// second process starts.
+// runtimeFiles holds the file descriptors of the relay's lock file and its two Unix sockets. They stay open while the relay upgrades
+// its binary, so callers only have to wait, and no second relay can start.
 type folder struct {
 	Lock    int `json:"Lock"`
-	Control int `json:"Control"`
-	Intake  int `json:"Intake"`
+	Control int `json:"Control"` // listens for the daemon's HTTP requests
+	Intake  int `json:"Intake"`  // listens for the TLS connections that nginx hands over
 }
 
-// open takes the lock, and opens the sockets that the folder lacks.
+// open takes the lock in dir, and returns f with both sockets listening. It reuses sockets that were inherited from a previous process.
 func (f folder) open(dir string) (folder, error) {
 	lock, err := socket.Claim(filepath.Join(dir, lockFile))
 	if err != nil {
@@ -35,7 +35,8 @@ func (f folder) open(dir string) (folder, error) {
 	return f, errors.Join(errs[:]...)
 }
 
-// listenUnix returns kept if callers can still reach it at the path. A restart must repair a socket whose file is gone.
+// listenUnix returns a listening socket at path. It reuses the inherited descriptor, which may be noFD, only if that is bound to path
+// and the file still exists. So a restart repairs a deleted socket file.
 func listenUnix(path string, kind, kept int) (int, error) {
 	if kept != noFD {
 		name, _ := unix.Getsockname(kept) // nil after an error
@@ -45,7 +46,7 @@ func listenUnix(path string, kind, kept int) (int, error) {
 		}
 		closeFD(kept)
 	}
-	_ = os.Remove(path) // of a dead process; if it stays, bind says so
+	_ = os.Remove(path) // left by a dead process; if it cannot be removed, bind fails
 	fd, err := unix.Socket(unix.AF_UNIX, kind|socketFlags, 0)
 	if err == nil {
 		err = cmp.Or(unix.Bind(fd, &unix.SockaddrUnix{Name: path}), os.Chmod(path, 0o660), unix.Listen(fd, backlog))
@@ -56,7 +57,7 @@ func listenUnix(path string, kind, kept int) (int, error) {
 	return fd, nil
 }
 
-// control returns a copy of the control socket, which the caller closes.
+// controlListener returns a listener on a duplicate of the control socket. The caller must close it.
 func (f folder) control() (net.Listener, error) {
 	fd, err := unix.FcntlInt(uintptr(f.Control), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

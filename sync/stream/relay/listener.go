@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// port is where clients connect.
+// port identifies a TCP or UDP address on which the relay listens.
 type port struct {
 	Address   netip.AddrPort  `json:"Address"`
 	Transport model.Transport `json:"Transport"`
@@ -18,10 +18,10 @@ type port struct {
 
 func (k Key) port() port { return port{k.Address, k.Transport} }
 
-// names are the services of one port. The name "" has the port to itself.
+// servicesByName holds the services of one port by TLS server name (SNI). A service under the name "" gets all connections of the port.
 type names map[model.HostName]*service
 
-// find returns the service of a server name, or of its one-label wildcard.
+// find returns the service for a server name. For "a.example.com", it falls back to "*.example.com".
 func (n names) find(name string) *service {
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
 	if s := n[model.HostName(name)]; s != nil {
@@ -31,18 +31,19 @@ func (n names) find(name string) *service {
 	return n[model.HostName("*."+parent)]
 }
 
-// listener is a port that the relay has opened, or tries to.
+// listener is the listening socket of a port. It also exists while the port cannot be opened, so that opening is retried.
 type listener struct {
 	port
 	fd       int   // noFD while it is not open
-	err      error // why not
+	err      error // why the last attempt to open it failed
 	services names
-	// unnamed holds the connections whose server name has not been read yet.
+	// unnamed is a placeholder service for the connections whose server name has not been read yet.
 	unnamed  *service
-	sessions map[flow]*session // of UDP
+	sessions map[flow]*session // only for UDP
 }
 
-// bind opens the socket. siblings are our own sockets that overlap with it: the wildcard of the port, or single addresses.
+// bind opens the socket. siblings are the relay's other sockets that overlap with it, such as 0.0.0.0:53 and 192.0.2.1:53. They need
+// SO_REUSEPORT to coexist.
 func (li *listener) bind(siblings []int) error {
 	kind := unix.SOCK_STREAM
 	if li.Transport == model.UDP {
@@ -52,7 +53,7 @@ func (li *listener) bind(siblings []int) error {
 	if err != nil {
 		return err
 	}
-	errs := []error{enable(fd, unix.IPPROTO_IP, unix.IP_FREEBIND)} // another host may have the VIP
+	errs := []error{enable(fd, unix.IPPROTO_IP, unix.IP_FREEBIND)} // the virtual IP may currently be on another host
 	if li.Address.Addr().Is6() {
 		errs = append(errs, enable(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
@@ -80,7 +81,7 @@ func (li *listener) bind(siblings []int) error {
 	return nil
 }
 
-// loopsOf returns the loops that watch a port. The sessions of a UDP port all belong to one.
+// loopsOf returns the event loops that watch a port: all of them for TCP, but only one for UDP, which then owns all sessions of the port.
 func (r *relay) loopsOf(p port) []*loop {
 	if p.Transport == model.UDP {
 		return r.loops[hashOf(p.Address.AppendTo(nil))%uint64(len(r.loops)):][:1]
@@ -88,7 +89,7 @@ func (r *relay) loopsOf(p port) []*loop {
 	return r.loops
 }
 
-// open starts to listen, on the inherited socket if there is one.
+// openListener binds the socket, unless it was inherited, and adds it to the event loops.
 func (r *relay) open(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
@@ -110,7 +111,7 @@ func (r *relay) open(li *listener) error {
 	return nil
 }
 
-// shut stops listening. TCP connections go on.
+// closeListener closes the socket and ends its UDP sessions. Established TCP connections continue.
 func (r *relay) shut(li *listener) {
 	if li.fd == noFD {
 		return
@@ -125,6 +126,7 @@ func (r *relay) shut(li *listener) {
 	li.fd = noFD
 }
 
+// ready handles an epoll event: it receives datagrams, or accepts one TCP connection.
 func (li *listener) ready(l *loop, _ uint32) {
 	if li.Transport == model.UDP {
 		li.receive(l)
@@ -132,7 +134,7 @@ func (li *listener) ready(l *loop, _ uint32) {
 	}
 	fd, from, errno := accept(li.fd)
 	if errno != 0 {
-		return // another loop was faster; shares keep descriptors from running out
+		return // another loop accepted it first; the connection limit rules out a lack of descriptors
 	}
 	c := newConnection(fd, flow{from, li.Address}, l.now)
 	if li.Address.Addr().IsUnspecified() {

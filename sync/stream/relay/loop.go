@@ -12,30 +12,30 @@ import (
 )
 
 const (
-	// sweepEvery is how exactly deadlines are kept.
+	// sweepInterval is how often deadlines are checked.
 	sweepEvery = 250 * time.Millisecond
-	// busyWait is how long a loop waits for events without telling Go's scheduler, whose hand-over of the thread costs more than
-	// a small message does.
+	// busyWait is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread handoff
+	// costs more than proxying a small message.
 	busyWait = 20 * time.Millisecond
-	// maxMessage holds any datagram, and any ClientHello that OpenSSL accepts.
+	// maxMessage is large enough for any datagram, and for any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10
 )
 
-// watcher is told about the events of a descriptor.
+// watcher handles the epoll events of a file descriptor.
 type watcher interface{ ready(l *loop, events uint32) }
 
-// timed has a deadline.
+// sweeper is a connection or session with a deadline, which it checks in sweep.
 type timed interface{ sweep(l *loop) }
 
-// loop serves connections on one thread, with epoll(7).
+// loop is one of the relay's event loops. It serves many connections on a single goroutine with epoll(7).
 type loop struct {
 	relay *relay
 	epoll int
 	pipe  [2]int // for splice(2); empty between events
-	// load counts TCP connections, for other loops to compare.
+	// load is the number of TCP connections. Other loops read it to balance new connections.
 	load atomic.Int64
 
-	// mu is held while events are handled. It guards the rest, and all that belongs to the loop's connections.
+	// mu is held while events are handled. It guards the fields below, and the state of the loop's connections.
 	mu         sync.Mutex
 	watched    map[int]watch
 	serial     int32
@@ -44,7 +44,8 @@ type loop struct {
 	buffer     []byte
 }
 
-// watch has a serial number, because an event may be for an earlier descriptor with the same number.
+// registration is a watched descriptor. Descriptor numbers are reused, so each epoll event carries the serial number in its Pad field.
+// That identifies stale events of a descriptor that was closed.
 type watch struct {
 	watcher
 	serial int32
@@ -59,7 +60,7 @@ func newLoop(r *relay) (*loop, error) {
 	if err := unix.Pipe2(l.pipe[:], unix.O_NONBLOCK|unix.O_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("create an event loop: %w", err)
 	}
-	// Each fragment of a packet takes a page's place in the pipe. If it stays small, splicing takes more calls.
+	// Enlarge the pipe, because each packet fragment occupies a whole page of it. If that fails, splicing only needs more calls.
 	_, _ = unix.FcntlInt(uintptr(l.pipe[0]), unix.F_SETPIPE_SZ, 4*spliceSize)
 	return l, l.watch(r.stop, unix.EPOLLIN, nil)
 }
@@ -100,6 +101,7 @@ func (l *loop) run() error {
 	return nil
 }
 
+// wait first waits for busyWait in a raw system call. If nothing happens, it blocks normally for timeout milliseconds.
 func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(l.epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)),
 		uintptr(busyWait.Milliseconds()), 0, 0)
@@ -109,7 +111,8 @@ func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
 	return unix.EpollWait(l.epoll, events, timeout)
 }
 
-// handle returns how many milliseconds the loop may sleep; -1 means until the next event.
+// handleEvents dispatches the events, and checks the deadlines if that is due. It returns the next epoll timeout in milliseconds, or
+// -1 for none.
 func (l *loop) handle(events []unix.EpollEvent) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +134,8 @@ func (l *loop) handle(events []unix.EpollEvent) int {
 	return int(sweepEvery.Milliseconds())
 }
 
-// place starts a connection on this loop, or on one that has far fewer: the kernel always wakes the first idle loop.
+// startBalanced starts a new connection on this loop, or on another that has far fewer connections. Without that, one loop would get
+// most connections, because the kernel always wakes the first idle loop.
 func (l *loop) place(start func(*loop)) {
 	const slack = 16
 	for _, other := range l.relay.loops {

@@ -8,21 +8,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// passthroughSocket is where nginx hands over client connections (lua/headgate/listener/passthrough.lua). It connects for each, and sends one
-// message with the client's socket (SCM_RIGHTS):
+// passthroughSocket is the Unix socket on which nginx hands TLS connections over to the relay (lua/headgate/listener/passthrough.lua).
+// nginx connects once for each client, and sends a single message with the client's socket attached (SCM_RIGHTS):
 //
 //	HOST [SOURCE DESTINATION SOURCE_PORT DESTINATION_PORT] "\n" TLS records with the ClientHello
 //
-// HOST is written by model.HostKey.Text.
-// In place of HOST may stand "@" and the ID of a TLS listener. The addresses are those of the PROXY header, if the listener expects one.
+// HOST is either a hostname in the format of model.HostKey.Text, or "@" followed by the ID of a Gateway's TLS listener. The addresses
+// are present if nginx has read them from a PROXY header.
 const passthroughSocket = "passthrough.sock"
 
-// intake is the listening passthroughSocket, and delivery one connection to it.
+// Both types are file descriptors that an event loop watches.
 type (
-	intake   int
-	delivery int
+	intake   int // the listening passthroughSocket
+	delivery int // one connection from nginx, whose message has not been read yet
 )
 
+// ready accepts a connection from nginx.
 func (in intake) ready(l *loop, _ uint32) {
 	if fd, _, err := unix.Accept4(int(in), socketFlags); err == nil {
 		delivery(fd).join(l)
@@ -35,6 +36,7 @@ func (d delivery) join(l *loop) {
 	}
 }
 
+// ready reads nginx's message, and takes over the client's socket.
 func (d delivery) ready(l *loop, _ uint32) {
 	control := make([]byte, unix.CmsgLen(4)) // room for one descriptor; the kernel closes any others
 	n, controlLength, flags, _, err := unix.Recvmsg(int(d), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
@@ -54,7 +56,7 @@ func (d delivery) ready(l *loop, _ uint32) {
 	}
 }
 
-// takeOver reports whether a service has taken the connection.
+// takeOver starts proxying a client's socket. It returns false if no service matches, and the caller must then close the socket.
 func (l *loop) takeOver(fd int, message []byte) bool {
 	line, hello, _ := bytes.Cut(message, []byte("\n"))
 	words := strings.Split(string(line), " ")

@@ -11,13 +11,14 @@ import (
 	"strings"
 )
 
-// The PROXY protocol, as in sections 2.1 and 2.2 of HAProxy's proxy-protocol.txt. Libraries for it read from a blocking connection.
+// This file implements the PROXY protocol, versions 1 and 2 (sections 2.1 and 2.2 of HAProxy's proxy-protocol.txt). Existing libraries
+// read from a blocking connection, so the relay's event loops cannot use them.
 const (
 	signatureV1 = "PROXY "
 	maxLineV1   = 107
 
 	signatureV2            = "\r\n\r\n\x00\r\nQUIT\n"
-	fixedV2                = 16
+	fixedV2                = 16 // signature, command, family and length
 	commandLocal           = 0x20
 	commandProxy           = 0x21
 	familyIPv4, familyIPv6 = 0x10, 0x20
@@ -28,8 +29,8 @@ var (
 	errMalformed  = errors.New("malformed")
 )
 
-// parseProxyHeader returns the flow that a header names, and what follows the header. One without addresses, as health checks
-// send it, names own.
+// parseProxyHeader returns the client and destination addresses of the header at the start of b, and the bytes after it. If the header
+// has no addresses, as in a load balancer's health check, it returns fallback.
 func parseProxyHeader(b []byte, own flow) (flow, []byte, error) {
 	begins := func(signature string) bool {
 		return strings.HasPrefix(signature, string(b[:min(len(b), len(signature))]))
@@ -93,6 +94,7 @@ func parseV2(b []byte, own flow) (flow, []byte, error) {
 	case end < fixedV2+2*size+4:
 		return own, nil, errMalformed
 	}
+	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
 	address := func(i int) netip.AddrPort {
 		ip, _ := netip.AddrFromSlice(b[fixedV2+i*size:][:size])
 		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedV2+2*size+2*i:]))
@@ -100,7 +102,7 @@ func parseV2(b []byte, own flow) (flow, []byte, error) {
 	return flow{address(0), address(1)}, b[end:], nil
 }
 
-// proxyHeader writes a header. The protocol numbers kinds of sockets as Linux does.
+// proxyHeader encodes a PROXY header. socketType is SOCK_STREAM or SOCK_DGRAM, whose values on Linux equal the protocol's own codes.
 func proxyHeader(version uint8, kind byte, f flow) []byte {
 	from := f.Client.Addr()
 	to := f.Local.Addr()
@@ -112,6 +114,7 @@ func proxyHeader(version uint8, kind byte, f flow) []byte {
 	if version == 1 {
 		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, word, from, to, f.Client.Port(), f.Local.Port())
 	}
+	// The length field covers two IP addresses and two ports.
 	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | kind, 0, byte(from.BitLen()/4 + 4)}, from.AsSlice(), to.AsSlice())
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())
 }

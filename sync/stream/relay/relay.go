@@ -18,37 +18,38 @@ import (
 )
 
 const (
-	// linger is how long a stream still takes connections from nginx after it has left the table: nginx learns of it later.
+	// linger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the removal later.
 	linger = time.Minute
-	// maxBindings bounds the clients that affinity remembers. Namespaces get equal parts.
+	// maxBindings limits how many clients are remembered for session affinity. Each namespace that uses affinity gets an equal part.
 	maxBindings = 256 << 10
 )
 
-// relay is the state of the process.
+// relay is the state of the TCP and UDP proxy process. The daemon sends it a Table of streams (routes). Each stream has a service,
+// which holds its load balancers and counters, and the event loops proxy the connections.
 type relay struct {
 	log      *slog.Logger
 	loops    []*loop
-	stop     int // an eventfd that wakes all loops
+	stop     int // an eventfd that wakes all loops at shutdown
 	stopped  atomic.Bool
 	folder   folder
-	free     atomic.Int64 // connections
+	free     atomic.Int64 // how many more connections the limit allows
 	access   accessLog
 	upgrades int
 	version  string
 
-	// The rest changes only under pause. It may be read under mu, or under that of any loop.
+	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
 	mu         sync.Mutex
-	encoded    []byte
+	encoded    []byte // the current Table as JSON
 	hash       string
-	trusted    []netip.Prefix
-	listed     []*service // in the order of the table
-	services   map[Key]*service
-	shares     map[string]*share
+	trusted    []netip.Prefix    // proxies whose PROXY header is believed for handed-over connections
+	listed     []*service        // the services of the current Table, in its order
+	services   map[Key]*service  // also includes removed services that linger or still have connections
+	shares     map[string]*share // connection limits by namespace
 	listeners  map[port]*listener
-	handedOver map[netip.AddrPort]names
+	handedOver map[netip.AddrPort]names // TLS passthrough services whose port nginx listens on
 	routes     tlsRoutes
 	tls        map[tlsUser]*tlsSettings
-	child      tlsChild
+	child      tlsChild // the process that encrypts and decrypts TLS
 }
 
 func newRelay(c Config) (*relay, error) {
@@ -69,7 +70,7 @@ func newRelay(c Config) (*relay, error) {
 	return r, nil
 }
 
-// pause holds all loops between two events.
+// pause blocks all event loops between two batches of events, until resume is called.
 func (r *relay) pause() (resume func()) {
 	r.mu.Lock()
 	for _, l := range r.loops {
@@ -83,7 +84,7 @@ func (r *relay) pause() (resume func()) {
 	}
 }
 
-// load serves an encoded Table from now on. Established TCP connections are left alone.
+// loadTable switches to a new JSON-encoded Table. Established TCP connections are not affected.
 func (r *relay) load(encoded []byte) error {
 	var t Table
 	if err := json.Unmarshal(encoded, &t); err != nil {
@@ -104,6 +105,7 @@ func (r *relay) load(encoded []byte) error {
 	return nil
 }
 
+// ensureService returns the service with this key. A newly created one counts as removed until a Table lists it.
 func (r *relay) service(k Key) *service {
 	if r.shares[k.Namespace] == nil {
 		r.shares[k.Namespace] = &share{free: &r.free}
@@ -135,7 +137,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	r.forget(now)
 }
 
-// forget drops the services that have lingered long enough, and indexes those that take connections from nginx.
+// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and handedOver
+// from the rest.
 func (r *relay) forget(now time.Time) {
 	r.handedOver = map[netip.AddrPort]names{}
 	clear(r.shares)
@@ -152,6 +155,7 @@ func (r *relay) forget(now time.Time) {
 		if r.handedOver[k.Address] == nil {
 			r.handedOver[k.Address] = names{}
 		}
+		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
 		if other := r.handedOver[k.Address][k.ServerName]; other == nil || s.removed.IsZero() || !other.removed.IsZero() && s.removed.After(other.removed) {
 			r.handedOver[k.Address][k.ServerName] = s
 		}
@@ -203,14 +207,14 @@ func (r *relay) openListeners() {
 	}
 }
 
-// repair tries the ports again that could not be opened, and replaces a child that has died.
+// repair retries the ports that could not be opened, and restarts the TLS child process if it has died.
 func (r *relay) repair() {
 	defer r.pause()()
 	r.keepChild()
 	r.openListeners()
 }
 
-// tidy drops what has expired.
+// removeExpired deletes expired services and session affinity bindings.
 func (r *relay) tidy(now time.Time) {
 	resume := r.pause()
 	r.forget(now)
@@ -244,7 +248,7 @@ func (r *relay) status() Status {
 	return out
 }
 
-// descriptors returns those that outlive an upgrade, each once.
+// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers.
 func (r *relay) descriptors() map[int]watcher {
 	all := map[int]watcher{r.folder.Lock: nil, r.folder.Control: nil, r.folder.Intake: nil}
 	for _, l := range r.loops {
@@ -261,10 +265,10 @@ func (r *relay) halt() {
 	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // cannot fail
 }
 
-// close ends all connections. The loops have ended.
+// close closes all connections and sockets. The loops must have stopped.
 func (r *relay) close() {
 	defer r.pause()()
-	defer closeFD(r.folder.Lock) // last: the next process needs the ports
+	defer closeFD(r.folder.Lock) // release the lock last, so that the next process finds the ports free
 	r.updateTLS(&Table{})
 	for fd := range r.descriptors() {
 		if fd != r.folder.Lock {

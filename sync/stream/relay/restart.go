@@ -6,10 +6,14 @@ import (
 	"slices"
 )
 
-// stateKey is that of the state among the kept descriptors. The key of all others is their number in the process that has left them.
+// The relay can be restarted without losing connections. On exit, it passes its sockets and its state to Config.Keep, for example to
+// systemd's file descriptor store. The next process gets them back under the same keys.
+//
+// stateKey is the key of the state file. The key of each socket is its descriptor number in the old process.
 const stateKey = -2
 
-// leave gives the state and all sockets to keep. The loops have ended. The next process takes the lock itself.
+// saveForRestart passes the state and all sockets to keep. The event loops must have stopped. The lock file is not passed, because the
+// next process takes the lock itself.
 func (r *relay) leave(keep func(map[int]int) error) error {
 	defer r.pause()()
 	saved := r.save()
@@ -28,7 +32,7 @@ func (r *relay) leave(keep func(map[int]int) error) error {
 	return errors.Join(keep(fds), file.Close())
 }
 
-// resume goes on with what the previous process has left.
+// resumeAfterRestart restores the state and the connections of the previous process. kept maps the keys to descriptors of this process.
 func (r *relay) resume(dir string, kept map[int]int) error {
 	fd, found := kept[stateKey]
 	if !found {
@@ -54,7 +58,7 @@ func (r *relay) resume(dir string, kept map[int]int) error {
 	return nil
 }
 
-// renumber replaces each descriptor by the number that it has in this process, and counts those that have none.
+// renumber replaces the old process's descriptor numbers with those of this process. It returns how many descriptors were not passed on.
 func (s *state) renumber(kept map[int]int) (missing int) {
 	now := func(before int) int {
 		fd, found := kept[before]

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// listenerMark begins the first word of nginx's message if that names a TLS listener of a Gateway, and not a host.
+// When nginx hands over a TLS connection, it names a target: either the hostname of a passthrough Ingress, or listenerPrefix followed
+// by the ID of a Gateway's TLS listener.
 const listenerMark = "@"
 
 // gatewayListener is a TLS listener of a Gateway on one of its addresses.
@@ -17,7 +18,7 @@ type gatewayListener struct {
 	address netip.AddrPort
 }
 
-// tlsRoutes lead from a listener and a server name to the position of a stream in the table.
+// tlsRoutes maps a listener and a server name pattern to the index of a stream in Table.Streams.
 type tlsRoutes map[gatewayListener]map[model.HostName]int
 
 func tlsRoutesOf(streams []Stream) tlsRoutes {
@@ -34,12 +35,13 @@ func tlsRoutesOf(streams []Stream) tlsRoutes {
 	return routes
 }
 
-// recipient returns the service of a connection that nginx hands over, or nil.
+// findHandoverService returns the service for a connection that nginx hands over, or nil. local is the address to which the client
+// connected. For a Gateway listener, the server name in the ClientHello selects the TLSRoute.
 func (r *relay) recipient(word string, local netip.AddrPort, hello []byte) *service {
 	id, ofGateway := strings.CutPrefix(word, listenerMark)
 	if key := model.ParseHostKey(word); !ofGateway {
 		host := key.Name
-		if key.Class != "" { // a stream on all addresses is that of another class
+		if key.Class != "" { // this IngressClass has its own addresses; a stream on the wildcard address belongs to another class
 			return r.handedOver[local][host]
 		}
 		return cmp.Or(r.handedOver[local][host], r.handedOver[wildcard(local)][host])

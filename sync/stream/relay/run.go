@@ -20,31 +20,34 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config says how the relay runs.
+// Config configures the relay, headgate's TCP and UDP proxy process.
 type Config struct {
-	// Dir is the folder of the sockets. It exists.
+	// Dir is an existing directory for the relay's Unix sockets and lock file.
 	Dir string
-	// TableFile is served from the start, if it exists; may be "".
+	// TableFile is an optional file with the last Table (the streams to serve). If it exists, it is loaded at startup.
 	TableFile string
-	// Loops is the number of threads that copy, at least 1. GOMAXPROCS should be higher.
+	// Loops is the number of event loops, at least 1. GOMAXPROCS should be higher.
 	Loops int
-	// MaxConnections bounds connections and sessions together. See Capacity.
+	// MaxConnections limits the total of TCP connections and UDP sessions. See Capacity.
 	MaxConnections int
-	// Binary takes the place of the running one when a table arrives and it is another file. "" turns upgrades off.
+	// Binary is the path of the installed headgate binary. Whenever a Table arrives and this file has been replaced, the relay upgrades
+	// itself to it. "" disables upgrades.
 	Binary string
-	// Version is that of the running binary.
+	// Version is the version of the running binary.
 	Version string
-	// TLSArgs make the running binary call relaytls.Serve with its standard input.
+	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
-	// Keep stores copies of descriptors by key when Run ends; may be nil. A process that gets them as Kept goes on with all connections.
+	// Keep, if not nil, is called when Run ends, to store copies of file descriptors by key. If the next process gets them in Kept, it
+	// continues all connections.
 	Keep func(map[int]int) error
 	Kept map[int]int
-	// Ready is called once the table is served; may be nil.
+	// Ready, if not nil, is called once the initial Table is loaded.
 	Ready func()
 	Log   *slog.Logger
 }
 
-// Capacity is how many connections the limit of open files allows: each has two sockets, and a fifth is left for listeners.
+// Capacity returns the number of connections that the open-file limit allows. Each needs two sockets, and a fifth of the limit is
+// reserved for listeners.
 func Capacity() int {
 	limit := unix.Rlimit{Cur: 1024}
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // cannot fail
@@ -90,7 +93,7 @@ func Run(ctx context.Context, c Config) error {
 	return errors.Join(err, os.RemoveAll(filepath.Join(c.Dir, passthroughSocket)), os.RemoveAll(filepath.Join(c.Dir, controlSocket)))
 }
 
-// begin continues where the previous binary or process has stopped, or else serves the stored table.
+// initState restores the state from before an upgrade or a restart. Without such a state, it starts afresh with the stored Table.
 func (r *relay) begin(c Config) (err error) {
 	switch number, upgraded := os.LookupEnv(stateVariable); {
 	case upgraded:
@@ -116,11 +119,12 @@ func (r *relay) begin(c Config) (err error) {
 	return nil
 }
 
-// loadStored serves the stored table, which is newer than that of the previous process if the daemon has changed it in between.
+// loadStored loads the Table from disk. That is needed after a restart too, because the daemon may have changed it while no relay was
+// running.
 func (r *relay) loadStored(file string) {
 	table, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.listed) > 0 {
-		table, err = []byte("{}"), nil // the file goes with the last stream
+		table, err = []byte("{}"), nil // the daemon deletes the file when the last stream is removed
 	}
 	if err == nil {
 		err = r.load(table)
@@ -130,13 +134,13 @@ func (r *relay) loadStored(file string) {
 	}
 }
 
-// maintain does all that is not traffic, until ctx ends.
+// maintain runs the periodic housekeeping and the upgrades until ctx is cancelled.
 func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) {
 	second := time.NewTicker(time.Second)
 	minute := time.NewTicker(time.Minute)
 	defer second.Stop()
 	defer minute.Stop()
-	binary, _ := os.Stat("/proc/self/exe") // nil differs from every file
+	binary, _ := os.Stat("/proc/self/exe") // after an error it is nil, which differs from every file
 	for {
 		select {
 		case <-ctx.Done():
@@ -150,19 +154,20 @@ func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) 
 		case <-loaded:
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {
 				binary = onDisk
-				err := r.upgrade(ctx, c.Binary)
+				err := r.upgrade(ctx, c.Binary) // replaces this process, and so returns only on failure
 				r.log.Error("not upgraded: the running binary keeps serving", "binary", c.Binary, "err", err)
 			}
 		}
 	}
 }
 
+// controlHandler returns the HTTP API of the control socket.
 func (r *relay) handler(loaded chan<- struct{}, stop func()) http.Handler {
 	mux := http.NewServeMux()
 	status := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }
 	mux.HandleFunc("GET /v1/status", status)
 	mux.HandleFunc("GET /v1/ping", func(w http.ResponseWriter, _ *http.Request) {
-		r.pause()() // no answer if a loop hangs
+		r.pause()() // pause and resume at once, so that the ping hangs if an event loop does
 		socket.WriteJSON(w, http.StatusOK, struct{}{})
 	})
 	mux.HandleFunc("PUT /v1/table", func(w http.ResponseWriter, request *http.Request) {
@@ -184,18 +189,18 @@ func (r *relay) handler(loaded chan<- struct{}, stop func()) http.Handler {
 	return mux
 }
 
-// Load has the relay in dir serve an encoded Table. When it returns, no new connection goes by the previous one.
+// Load sends a JSON-encoded Table to the relay whose sockets are in dir. Once it has succeeded, all new connections use that Table.
 func Load(ctx context.Context, dir string, table []byte) (Status, error) {
 	return call(ctx, dir, http.MethodPut, "/v1/table", bytes.NewReader(table))
 }
 
-// Ping returns nil if the relay in dir serves.
+// Ping returns nil if the relay in dir responds and none of its event loops hangs.
 func Ping(ctx context.Context, dir string) error {
 	_, err := call(ctx, dir, http.MethodGet, "/v1/ping", nil)
 	return err
 }
 
-// Stop tells the relay in dir to end.
+// Stop asks the relay in dir to exit.
 func Stop(ctx context.Context, dir string) error {
 	_, err := call(ctx, dir, http.MethodPost, "/v1/stop", nil)
 	return err

@@ -8,7 +8,8 @@ import (
 	"net"
 )
 
-// serverName has crypto/tls read the SNI of the ClientHello that b begins with.
+// serverName returns the SNI of the TLS ClientHello at the start of b, or errIncomplete if more bytes are needed. To reuse the parser
+// of crypto/tls, it starts a handshake in memory, and aborts it after the ClientHello.
 func serverName(b []byte) (string, error) {
 	var hello *tls.ClientHelloInfo
 	config := &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -24,7 +25,7 @@ func serverName(b []byte) (string, error) {
 	return "", errMalformed
 }
 
-// recording plays back what a client has sent, and discards the answer.
+// replayConn is a fake connection that reads recorded client data, and discards everything written to it.
 type recording struct {
 	net.Conn
 	from io.Reader

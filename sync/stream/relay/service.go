@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// service is a stream that is being served. Its connections keep it after it has left the table.
+// service is the runtime state of one Stream (a TCP, UDP or TLS route). After the stream is removed, it lives on until its connections
+// have ended.
 type service struct {
 	Stream
 	split split
 	share *share
-	// removed is when it left the table; zero while it is there.
+	// removedAt is when the stream was removed from the configuration, or zero if it is still there.
 	removed time.Time
-	// complaint waits for the log; complained is the period in which the last one was made.
+	// pendingWarning is a message that has not been logged yet. lastWarningPeriod numbers the time period of the last one, for rate limiting.
 	complaint  atomic.Pointer[string]
 	complained atomic.Int64
 
@@ -20,7 +21,7 @@ type service struct {
 	connections, bytesIn, bytesOut, denied, failed, retries atomic.Uint64
 }
 
-// outcome is how a connection ended, in the words of the access log.
+// outcome is the result of a connection, as written to the access log.
 type outcome string
 
 const (
@@ -34,11 +35,11 @@ const (
 	unreachable  outcome = "peer unreachable"
 )
 
-// share counts the connections of one namespace. It may have only as many as are still free, so it takes at most half of what the others
-// leave.
+// namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
+// still free, so it gets at most half of the capacity that the other namespaces leave unused.
 type share struct {
 	used atomic.Int64
-	free *atomic.Int64 // of all namespaces
+	free *atomic.Int64 // shared by all namespaces
 }
 
 func (s *share) add(n int64) {
@@ -48,7 +49,7 @@ func (s *share) add(n int64) {
 
 func (s *share) exceeded() bool { return s.used.Load() > s.free.Load() }
 
-// hold counts a connection until release.
+// acquire counts an open connection, until release is called.
 func (s *service) hold() {
 	s.active.Add(1)
 	s.share.add(1)
@@ -73,6 +74,7 @@ func (s *service) status() StreamStatus {
 	}
 }
 
+// restore sets the counters to their values from before an upgrade or restart.
 func (s *service) restore(from StreamStatus) {
 	s.connections.Store(from.Connections)
 	s.bytesIn.Store(from.BytesIn)

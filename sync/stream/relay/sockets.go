@@ -16,7 +16,8 @@ const (
 // noDelay turns off Nagle's algorithm. Accepted sockets inherit it.
 func noDelay(fd int) { prefer(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
 
-// keepAlive has the kernel end a connection a few minutes after its other side has gone. There is no idle timeout.
+// keepAlive enables TCP keepalive, so that the kernel closes a connection a few minutes after the remote host has vanished. The relay
+// has no idle timeout for TCP.
 func keepAlive(fd int) {
 	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120)
 	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
@@ -32,7 +33,7 @@ func newSocket(a netip.AddrPort, kind int) (int, error) {
 	return unix.Socket(unix.AF_INET6, kind|socketFlags, 0)
 }
 
-// dial starts to connect.
+// dial creates a non-blocking socket and starts connecting it.
 func dial(to netip.AddrPort, kind int) (int, error) {
 	fd, err := newSocket(to, kind)
 	if err != nil {
@@ -54,7 +55,7 @@ func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	}
 	out := &unix.SockaddrInet6{Addr: a.Addr().As16(), Port: int(a.Port())}
 	if zone := a.Addr().Zone(); zone != "" {
-		index, _ := strconv.Atoi(zone) // written by addrPort
+		index, _ := strconv.Atoi(zone) // addrPort stores the interface index as the zone
 		out.ZoneId = uint32(index)
 	}
 	return out
@@ -74,13 +75,13 @@ func addrPort(sa unix.Sockaddr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// localAddress is invalid if fd is not an IP socket.
+// localAddress returns a socket's own address, or the zero value if it is not an IP socket.
 func localAddress(fd int) netip.AddrPort {
 	sa, _ := unix.Getsockname(fd)
 	return addrPort(sa)
 }
 
-// wildcard is the same port on all addresses of the family.
+// wildcard returns the same port on 0.0.0.0 or [::], depending on the address family.
 func wildcard(a netip.AddrPort) netip.AddrPort {
 	if a.Addr().Is4() {
 		return netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())

@@ -16,7 +16,7 @@ import (
 	"headgate/internal/socket"
 )
 
-// Key identifies a stream.
+// Key identifies a stream (a TCP, UDP or TLS route) by the Kubernetes object that defines it, and by where clients connect to it.
 type Key struct {
 	Kind       string           `json:"kind"`
 	Namespace  string           `json:"namespace"`
@@ -32,7 +32,7 @@ func KeyOf(s *model.Stream) Key {
 	return Key{s.Kind, s.Namespace, s.Name, s.Address, s.Transport, s.ServerName, s.Listener}
 }
 
-// Place says where clients find the stream.
+// Place describes where clients connect, such as "tcp 192.0.2.1:25".
 func (k Key) Place() string {
 	if k.ServerName != "" {
 		return fmt.Sprintf("TLS for %s on %s", k.ServerName, k.Address)
@@ -40,15 +40,16 @@ func (k Key) Place() string {
 	return fmt.Sprintf("%s %s", k.Transport, k.Address)
 }
 
-// Status is what the relay serves.
+// Status is the state of a running relay process.
 type Status struct {
 	PID     int    `json:"pid"`
 	Version string `json:"version"`
 	// Upgrades counts how often the process has replaced its binary.
 	Upgrades int `json:"upgrades"`
-	// TLSProcesses are the PIDs of the children that encrypt and decrypt. All but the last are left from upgrades.
+	// TLSProcesses are the PIDs of the child processes that encrypt and decrypt TLS. The last is the current one. The others still serve
+	// connections from before an upgrade.
 	TLSProcesses []int `json:"tlsProcesses,omitempty"`
-	// Table is the hash of the table in force.
+	// Table is the hash of the configuration in use; see Hash.
 	Table   string         `json:"table"`
 	Streams []StreamStatus `json:"streams"`
 }
@@ -60,10 +61,10 @@ type StreamStatus struct {
 	Error       string `json:"error,omitempty"`
 	Active      int64  `json:"active"`
 	Connections uint64 `json:"connections"`
-	// BytesIn came from clients, BytesOut from peers.
+	// BytesIn counts the bytes from clients, and BytesOut the bytes from endpoints.
 	BytesIn  uint64 `json:"bytesIn"`
 	BytesOut uint64 `json:"bytesOut"`
-	// Denied connections came from outside the source ranges. Failed ones reached no peer for another reason.
+	// Denied counts connections from outside the allowed source ranges. Failed counts those that reached no endpoint for any other reason.
 	Denied  uint64 `json:"denied"`
 	Failed  uint64 `json:"failed"`
 	Retries uint64 `json:"retries"`
@@ -80,12 +81,12 @@ func Ask(ctx context.Context, dir string) (Status, error) {
 	return call(ctx, dir, http.MethodGet, "/v1/status", nil)
 }
 
-// Absent reports whether a call has failed because nobody listens.
+// Absent reports whether a request failed because no relay listens on the socket.
 func Absent(err error) bool {
 	return errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// Runs reports whether a relay holds dir, even if it does not answer.
+// IsRunning reports whether a relay holds the lock in dir, even if it does not respond.
 func Runs(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
 
 func call(ctx context.Context, dir, method, path string, body io.Reader) (Status, error) {
@@ -97,9 +98,9 @@ func call(ctx context.Context, dir, method, path string, body io.Reader) (Status
 	if err != nil {
 		return Status{}, err
 	}
-	defer func() { _ = response.Body.Close() }() // only read from
+	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // the status says enough
+		text, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // the status is reported even without the body
 		return Status{}, fmt.Errorf("the stream process answers %s: %q", response.Status, text)
 	}
 	var s Status

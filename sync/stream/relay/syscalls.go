@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These system calls never block, so they bypass Go's scheduler: see busyWait.
+// The relay's sockets are non-blocking, so the functions in this file use raw system calls. That avoids the overhead of notifying Go's
+// scheduler on the hot path.
 
 func receive(fd int, b []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, 0, 0)
@@ -20,7 +21,7 @@ func send(fd int, b []byte) (int, unix.Errno) {
 	return max(int(n), 0), errno
 }
 
-// splice returns how many bytes were moved. The receive or send that follows finds out why there were no more.
+// splice returns the number of bytes moved, or 0 after an error. The caller then falls back to receive or send, which report the error.
 func splice(from, to, length int) int {
 	n, _, _ := unix.RawSyscall6(unix.SYS_SPLICE, uintptr(from), 0, uintptr(to), 0, uintptr(length), unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
 	return max(int(n), 0)
@@ -28,10 +29,10 @@ func splice(from, to, length int) int {
 
 func closeFD(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_CLOSE, uintptr(fd), 0, 0) }
 
-// closeWrite sends a FIN. If the socket is broken, an event says so.
+// closeWrite sends a FIN. It ignores errors, because epoll reports a broken socket.
 func closeWrite(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_SHUTDOWN, uintptr(fd), unix.SHUT_WR, 0) }
 
-// prefer sets an option that a connection can do without.
+// trySetOption sets a socket option and ignores errors. Use it only for options that a connection can work without.
 func prefer(fd, level, option int, value int32) {
 	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
 }

@@ -11,46 +11,49 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// Table is everything that the relay serves. It is stored as JSON, which the next release must be able to read. It holds private keys.
+// Table is the relay's whole configuration. It contains private keys. It is stored as JSON, which the next release must be able to read.
 type Table struct {
 	Streams []Stream `json:"streams,omitempty"`
-	// TrustedProxies may name the client of a connection that nginx hands over.
+	// TrustedProxies are the senders whose PROXY header is believed, for connections that nginx hands over.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
-	// AccessLog is a file; "" means the log of the process.
+	// AccessLog is the path of the access log. If it is empty, the entries go to the process's log.
 	AccessLog string `json:"accessLog,omitempty"`
-	// Certificates and Identities are those that Streams name.
+	// Certificates (for TLS from clients) and Identities (for TLS to backends) hold the TLS settings that the streams refer to.
 	Certificates map[model.CertificateID]relaytls.Certificate `json:"certificates,omitempty"`
 	Identities   map[model.BackendTLSID]*relaytls.Peer        `json:"identities,omitempty"`
 	OnlyTLS13    bool                                         `json:"onlyTLS13,omitempty"`
-	// TLSListeners is set if nginx hands over connections even without a stream. They are refused then.
+	// TLSListeners is set if a Gateway has a TLS listener. nginx then hands over connections even if there is no stream, and the relay
+	// rejects them.
 	TLSListeners bool `json:"tlsListeners,omitempty"`
 }
 
-// Stream is a model.Stream together with its peers.
+// Stream is a TCP, UDP or TLS route, together with its endpoints (peers).
 type Stream struct {
 	Key
 	// HandedOver is set if nginx listens on the address, and hands the connections for ServerName over.
 	HandedOver  bool           `json:"handedOver,omitempty"`
-	Sources     []netip.Prefix `json:"sources,omitzero"`
-	AcceptProxy bool           `json:"acceptProxy,omitempty"`
-	SendProxy   uint8          `json:"sendProxy,omitempty"`
+	Sources     []netip.Prefix `json:"sources,omitzero"`      // allowed client networks; nil allows all
+	AcceptProxy bool           `json:"acceptProxy,omitempty"` // expect a PROXY header from clients
+	SendProxy   uint8          `json:"sendProxy,omitempty"`   // version of the PROXY header sent to peers, or 0
 	Retry       bool           `json:"retry,omitempty"`
 	AccessLog   bool           `json:"accessLog,omitempty"`
-	Affinity    time.Duration  `json:"affinity,omitempty"`
-	// Peers are those that get new connections.
+	Affinity    time.Duration  `json:"affinity,omitempty"` // how long a client IP sticks to its peer, or 0
+	// Peers are the endpoints that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
-	// Clusters is nil with one cluster. A binary that does not know it uses Peers, which has no peer of a cluster at weight 0.
+	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. An older binary ignores it and uses Peers, which
+	// therefore omits clusters with weight 0.
 	Clusters []Cluster `json:"clusters,omitempty"`
-	// BypassedNodePorts are no peers, but keep their UDP flows: see model.Model.BypassedNodePorts.
+	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. See model.Model.BypassedNodePorts.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
-	// Backends stand in place of SendProxy, Affinity and Peers, so that a binary that does not know them refuses connections.
+	// If Backends is set, it replaces SendProxy, Affinity and Peers. An older binary that ignores it then finds no peers, and rejects
+	// connections.
 	Backends     []Backend             `json:"backends,omitempty"`
 	ServerNames  []model.HostName      `json:"serverNames,omitempty"`
 	Certificates []model.CertificateID `json:"certificates,omitempty"`
 }
 
-// Backend is a model.StreamBackend together with its peers.
+// Backend is one weighted destination of a stream, together with its peers.
 type Backend struct {
 	Upstream  model.UpstreamID   `json:"upstream,omitempty"`
 	Weight    uint32             `json:"weight"`
@@ -68,7 +71,7 @@ func (s *Stream) allBackends() []Backend {
 	return []Backend{{Weight: 1, SendProxy: s.SendProxy, Affinity: s.Affinity, Peers: s.Peers, Clusters: s.Clusters}}
 }
 
-// Empty reports whether there is nothing to do for a relay.
+// Empty reports whether the table needs no relay process.
 func (t *Table) Empty() bool { return len(t.Streams) == 0 && !t.TLSListeners }
 
 // Peer is an address that connections are sent to.
@@ -77,7 +80,7 @@ type Peer struct {
 	Weight  uint16         `json:"weight"`
 }
 
-// TableOf selects the streams of a model that the kernel cannot forward.
+// TableOf returns the table of those streams in the routing model that the kernel cannot forward by itself.
 func TableOf(m *model.Model) Table {
 	t := Table{TLSListeners: m.Gateways != nil && slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })}
 	for _, s := range m.Streams {
@@ -106,7 +109,8 @@ func TableOf(m *model.Model) Table {
 	return t
 }
 
-// usable returns the best peers that there are: ready ones, else draining ones, else those that fail their health check.
+// usablePeers returns the ready peers. If there are none, it returns the draining ones, and as a last resort those that fail their
+// health check.
 func usable(peers []model.Peer) []Peer {
 	var ready, draining, down []Peer
 	for _, p := range peers {
@@ -128,7 +132,7 @@ func usable(peers []model.Peer) []Peer {
 	return down
 }
 
-// Hash is what Status.Table shows for an encoded table.
+// Hash returns the identifier of a JSON-encoded table, as reported in Status.Table.
 func Hash(table []byte) string {
 	sum := sha256.Sum256(table)
 	return hex.EncodeToString(sum[:16])
