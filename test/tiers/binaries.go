@@ -10,18 +10,14 @@ import (
 const (
 	// inUsePrefix starts the name of each run's folder in the cache.
 	inUsePrefix = "in-use-"
-	// abandonedAfter is far longer than any stage takes.
+	// abandonedAfter is the age at which such a folder is deleted. It is far longer than any test run.
 	abandonedAfter = 24 * time.Hour
 )
 
-// binaries holds the test binaries of one stage in a folder that no other run uses.
-//
-// Linking takes a quarter of the time of `make test`, and Go does not cache it. But Go skips it if the output file is up to date. So a
-// run takes the binaries that the last run has left in a cache, lets Go check or replace them, and returns them afterwards. The files
-// are moved, not shared, so that two checkouts can run their tests at the same time.
+// binaries holds the compiled test binaries of one stage (a group of test jobs), in a folder that no other run uses.
 type binaries struct {
-	cache  string
-	folder string
+	cache  string // the shared folder, which keeps the binaries between runs
+	folder string // this run's private folder
 	jobs   []job
 }
 
@@ -34,6 +30,7 @@ func binaryCache(root string) string {
 	return filepath.Join(cache, "headgate", "test-binaries")
 }
 
+// takeBinaries creates a private folder and moves the jobs' cached binaries into it. The caller must call returnToCache afterwards.
 func takeBinaries(cache string, jobs []job) (*binaries, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return nil, err
@@ -71,6 +68,6 @@ func (b *binaries) giveBack() {
 func (b *binaries) move(from, to string) {
 	for _, j := range b.jobs {
 		name := filepath.Base(b.of(j))
-		_ = os.Rename(filepath.Join(from, name), filepath.Join(to, name)) // Go links a missing binary again
+		_ = os.Rename(filepath.Join(from, name), filepath.Join(to, name)) // if this fails, Go just links the binary again
 	}
 }

@@ -10,10 +10,7 @@ import (
 	"slices"
 )
 
-// compileAll brings the test binaries of the jobs up to date. It returns the failure of each job that does not compile, by its name.
-//
-// Each go command loads and hashes all dependencies of its packages, which often takes longer than the tests do. So one command
-// builds many packages. Only if it fails is each package built alone, to find out which one is broken.
+// compileAll brings the test binaries of the jobs up to date. It returns the compile failures, keyed by job name.
 func (r *runner) compileAll(ctx context.Context, jobs []job, binaries *binaries) map[string]result {
 	failures := map[string]result{}
 	for _, batch := range compileBatches(jobs) {
@@ -33,13 +30,13 @@ func (r *runner) compileAll(ctx context.Context, jobs []job, binaries *binaries)
 	return failures
 }
 
-// compileBatches groups the test jobs that one go command can build: they need the same flags, and Go gives their binaries different
-// names.
+// compileBatches groups the jobs into batches that a single go command can build. The jobs in a batch must agree on the race detector,
+// and their binaries must have different names, because Go writes them all to one folder.
 func compileBatches(jobs []job) [][]job {
 	var batches [][]job
 	for _, j := range jobs {
 		if j.pkg == "" {
-			continue
+			continue // this job runs make, and has nothing to compile
 		}
 		conflicts := func(other job) bool { return other.race != j.race || nameFromGo(other) == nameFromGo(j) }
 		if i := slices.IndexFunc(batches, func(batch []job) bool { return !slices.ContainsFunc(batch, conflicts) }); i >= 0 {
@@ -54,7 +51,8 @@ func compileBatches(jobs []job) [][]job {
 // nameFromGo is the name that `go test -c` gives to a job's binary, such as "policy.test".
 func nameFromGo(j job) string { return path.Base(j.pkg) + ".test" }
 
-// compileBatch lends the binaries to Go under the names that Go expects, so that it links only the outdated ones.
+// compileBatch builds a batch with one go command. Go skips linking if its output file is already up to date. So the existing binaries
+// are first moved to the output folder under their default names, and are moved back afterwards.
 func (r *runner) compileBatch(ctx context.Context, batch []job, binaries *binaries) error {
 	folder, err := os.MkdirTemp(binaries.folder, "batch-")
 	if err != nil {
@@ -62,7 +60,7 @@ func (r *runner) compileBatch(ctx context.Context, batch []job, binaries *binari
 	}
 	for _, j := range batch {
 		lent := filepath.Join(folder, nameFromGo(j))
-		_ = os.Rename(binaries.of(j), lent) // Go links a missing binary
+		_ = os.Rename(binaries.of(j), lent) // if there is no binary yet, Go creates it
 		defer func() { _ = os.Rename(lent, binaries.of(j)) }()
 	}
 	return r.compileCommand(ctx, folder+"/", batch...).Run()

@@ -8,24 +8,24 @@ import (
 	"strings"
 )
 
-// A job runs the tests of one package, or calls make.
+// A job is the test runner's unit of work. It either runs the tests of one Go package, or calls make.
 type job struct {
 	pkg   string   // the folder, such as "test/e2e/policy"
 	race  bool     // with the race detector
-	run   string   // as -run of go test
-	skip  string   // as -skip of go test
-	flags []string // the package's own flags
-	// mustNotSkip makes every skip a failure in CI, even one that allowedSkips matches.
+	run   string   // the pattern for go test -run
+	skip  string   // the pattern for go test -skip
+	flags []string // extra flags that the package's tests define
+	// mustNotSkip makes every skipped test a failure in CI, even if the test is on the list of allowed skips.
 	mustNotSkip bool
 
-	makeArguments string // set instead of pkg
+	makeArguments string // for a job that calls make; pkg is then empty
 }
 
 func (j job) String() string {
 	switch {
 	case j.makeArguments != "":
 		return "make " + j.makeArguments
-	case j.run == largestSite:
+	case j.run == largestSite: // the scale test with the largest configuration has its own job
 		return j.pkg + " (largest site)"
 	case j.race:
 		return j.pkg + " (race)"
@@ -40,7 +40,8 @@ func (j job) fileName() string {
 	return strings.Trim(unfitForFileName.ReplaceAllString(j.String(), "-"), "-")
 }
 
-// testFlags returns the arguments of the test binary. The order of the tests follows the seed of test/kit/seed.
+// testFlags returns the arguments of the test binary. The tests are shuffled with the seed in HEADGATE_TEST_SEED, which defaults to 1.
+// The value "random" becomes -test.shuffle=on, with which Go picks a seed.
 func (j job) testFlags() []string {
 	order := strings.Replace(cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1"), "random", "on", 1)
 	return append([]string{

@@ -1,7 +1,5 @@
-// Command tiers runs one tier of the tests. It is behind `make check`, `make test`, `make test-integration` and `make test-system`.
-//
-// plan.go says what each tier runs, and in which order. Each job gets a log file in build/logs. The last lines of a failed run name
-// the test, the assertion, the log file and the command that reruns the test.
+// Command tiers runs one tier of the test suite. There is a tier for each of `make check`, `make test`, `make test-integration` and
+// `make test-system`. A tier is a sequence of stages, and a stage is a group of jobs, such as the tests of one package.
 package main
 
 import (
@@ -49,7 +47,8 @@ func printUnits(ctx context.Context) error {
 	return nil
 }
 
-// runTier expects the root of the repository as the current folder.
+// runTier runs the named tier and prints a summary. The regular expression in only selects the jobs. The current folder must be the
+// repository root.
 func runTier(ctx context.Context, name, only string) error {
 	started := time.Now()
 	wanted, err := regexp.Compile(only)
@@ -73,6 +72,7 @@ func runTier(ctx context.Context, name, only string) error {
 	r := &runner{root: root, logs: filepath.Join("build", "logs", name), cache: binaryCache(root), out: os.Stdout, skipsFail: needs.InCI()}
 	var results []result
 	for _, s := range tiers[index].stages {
+		// An essential stage, such as the build, is needed by the later stages. It is never filtered, and its failure ends the run.
 		if !s.essential {
 			s.jobs = slices.DeleteFunc(s.jobs, func(j job) bool { return !wanted.MatchString(j.String()) })
 		}

@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// integrationTests matches the names of tests that stand in a package of the first tier, but run in the second. Such a test shares
-// the fixtures of its package, and is either too slow for `make test` or needs more than that target installs.
+// integrationTests matches the names of tests that `make test` skips and `make test-integration` runs, although they are in a package
+// with fast tests. Such a test shares the fixtures of its package, but is too slow for `make test` or needs extra software.
 const integrationTests = "_Integration$"
 
 var declaresIntegrationTest = regexp.MustCompile(`(?m)^func Test\w+_Integration\(`)
 
-// A tree lists the test packages of the repository by their folders, such as "test/e2e/policy".
+// testPackages lists the repository's packages that have tests. Each is named by its folder, such as "test/e2e/policy".
 type tree struct {
 	packages             []string
-	withIntegrationTests []string
+	withIntegrationTests []string // the subset that has a test whose name ends in _Integration
 }
 
 func readTree(ctx context.Context, root string) (tree, error) {
@@ -54,16 +54,17 @@ func readTree(ctx context.Context, root string) (tree, error) {
 	return t, nil
 }
 
-// below returns the test packages in a folder, without those in the lists of exceptions.
+// below returns the test packages below a folder, except the listed ones. Each exception is a space-separated list of packages.
 func (t tree) below(folder string, exceptions ...string) []string {
 	return t.without(exceptions, func(name string) bool { return !strings.HasPrefix(name, folder+"/") })
 }
 
-// units returns the test packages outside test/ that need no root.
+// unitTestPackages returns the test packages outside test/. It omits the packages in kernelUnits, which need root privileges.
 func (t tree) units() []string {
 	return t.without([]string{kernelUnits}, func(name string) bool { return strings.HasPrefix(name, "test/") })
 }
 
+// without returns all test packages except those that are in one of the space-separated lists, or for which unwanted returns true.
 func (t tree) without(lists []string, unwanted func(name string) bool) []string {
 	listed := strings.Fields(strings.Join(lists, " "))
 	return slices.DeleteFunc(slices.Clone(t.packages), func(name string) bool { return unwanted(name) || slices.Contains(listed, name) })

@@ -1,6 +1,5 @@
-// Package arch tests the shape of the tree rather than what the code does: which package imports
-// which, how packages are called, what every file must and must not hold, and that the README
-// tells the truth. It reads sources and runs `go list`; it starts nothing and changes nothing.
+// Package arch tests the structure of the repository: the imports between packages, package names, coding conventions, and the links,
+// paths and make targets in the documentation. The tests only read files and run `go list`.
 package arch
 
 import (
@@ -18,7 +17,7 @@ import (
 
 const module = "headgate"
 
-// pkg is what `go list -json` reports on a package of the main module.
+// goPackage is the output of `go list -json` for one package of the main module.
 type pkg struct {
 	Dir, ImportPath, Name, Doc                   string
 	GoFiles, TestGoFiles, XTestGoFiles, CgoFiles []string
@@ -26,7 +25,7 @@ type pkg struct {
 	Imports, TestImports, XTestImports           []string
 }
 
-// path is the package's folder below the module's root.
+// path returns the package's folder relative to the repository root, such as "gateway/model".
 func (p pkg) path() string {
 	return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 }
@@ -40,7 +39,7 @@ func packages(t *testing.T) []pkg {
 	return list
 }
 
-// listOnce is a variable only to be computed once for all tests.
+// cachedGoList runs `go list` once, and shares the result between all tests.
 var listOnce = sync.OnceValues(list)
 
 func list() ([]pkg, error) {
@@ -66,10 +65,10 @@ func list() ([]pkg, error) {
 	}
 }
 
-// file is one file of the tree, its path relative to the root and with slashes.
+// repoFile is a file and its content. The path is relative to the repository root, and uses forward slashes.
 type file struct{ path, text string }
 
-// files gives the text files of the tree that match, without what is built.
+// readMatchingFiles reads every file in the repository whose path satisfies match. It skips Git's data, build output and node_modules.
 func files(t *testing.T, match func(path string) bool) []file {
 	t.Helper()
 	root := filepath.Join("..", "..", "..")
@@ -77,7 +76,7 @@ func files(t *testing.T, match func(path string) bool) []file {
 	err := filepath.WalkDir(root, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
 			if errors.Is(err, os.ErrNotExist) {
-				return nil // another test's temporary file
+				return nil // another test has just removed its temporary file
 			}
 			return err
 		}
@@ -88,7 +87,8 @@ func files(t *testing.T, match func(path string) bool) []file {
 			}
 			return nil
 		}
-		if !entry.Type().IsRegular() || name == ".git" /* of a second work tree */ || !match(name) {
+		// In a linked Git worktree, .git is a regular file.
+		if !entry.Type().IsRegular() || name == ".git" || !match(name) {
 			return nil
 		}
 		text, err := os.ReadFile(path)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// order lists the folders from top to bottom. A package belongs to the longest entry that contains it, and imports only from
-// that entry and from later ones.
+// layerOrder lists the layers of the code as folders, from the highest to the lowest. A package belongs to the most specific folder
+// that contains it. It may import only from its own layer and from later ones. For example, daemon may import ops, but not cmd.
 var order = strings.Fields(`
 	cmd migrate daemon ops component
 
@@ -24,31 +24,32 @@ var order = strings.Fields(`
 
 	internal web lua`)
 
-// apart lists the imports that are refused although the order allows them.
+// forbiddenImports maps a folder to the folders that it must not import, even though layerOrder allows it. Here and in the tables
+// below, a list is a string whose entries are separated by spaces.
 var apart = map[string]string{
-	// The code that prints needs no Kubernetes types.
+	// The code that formats terminal output must not depend on Kubernetes types.
 	"cmd/headgate/text": "k8s.io",
 	// The converters do no I/O, so only cmd/ connects them to their input and output.
 	"migrate": migrationIO,
-	// A source knows neither another source nor what is made of its claims.
+	// The translator of one API, such as Ingress, depends neither on other translators nor on the stages that process its output.
 	"gateway/translate": "gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
-	// The output depends on the model alone.
+	// These packages generate their output from gateway/model alone, and not from the earlier stages.
 	"gateway/plan":      "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/nginxconf": "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/luastate":  "gateway/claim gateway/snapshot",
-	// The VIP process works without the daemon and the cluster.
+	// The process that manages the virtual IPs must work without the main daemon and without Kubernetes.
 	"daemon/vipd": "daemon ops sync/reconcile sync/status sync/source",
-	// The loop reaches everything but nginx through its own interfaces.
+	// The reconcile loop uses these packages only through interfaces that it defines itself.
 	"sync/reconcile": "sync/status sync/source sync/stream sync/backend api vip",
-	// Nearly everything depends on these, so a new condition would recompile the whole tree.
+	// Nearly every package depends on these three. If they imported internal/health, each new health condition would recompile everything.
 	"gateway": "internal/health",
 	"vip":     "internal/health",
 	"config":  "internal/health",
-	// All hosts must come to the same result.
+	// All hosts must compute the same election result, so it must not depend on a clock.
 	"vip/election": "time",
 }
 
-// libraries says which folders may import a library. An unlisted one is refused.
+// allowedImporters maps each third-party library to the folders that may import it. Libraries that are not listed are forbidden.
 var libraries = map[string]string{
 	"k8s.io/api": "component cmd migrate ops sync/status sync/source " +
 		"gateway/compose/composetest gateway/translate gateway/snapshot",
@@ -78,7 +79,7 @@ var libraries = map[string]string{
 	"github.com/mholt/acmez":              "component/acme",
 	"github.com/miekg/dns":                "component/acme/dns01 ops/doctor sync/backend/externalname",
 	"github.com/oschwald":                 "sync/source/geoip",
-	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // and not its server, which brings gRPC
+	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // excludes gobgp's server, which depends on gRPC
 	"github.com/prometheus":               "daemon/vipd api/admin api/nginxmetrics api/vipmetrics internal/metric",
 	"github.com/prometheus/procfs":        "component/resources internal/process",
 	"github.com/rogpeppe/go-internal":     "gateway/compose/composetest",
@@ -86,7 +87,7 @@ var libraries = map[string]string{
 	"github.com/spf13/pflag":              "cmd",
 	"github.com/spf13/viper":              "config",
 	"github.com/systemd/slog-journal":     "cmd",
-	"github.com/yuin/gopher-lua/ast":      "sync/source/pluginfile", // and not the package above, which runs Lua
+	"github.com/yuin/gopher-lua/ast":      "sync/source/pluginfile", // excludes the parent package, which executes Lua
 	"github.com/yuin/gopher-lua/parse":    "sync/source/pluginfile",
 	"github.com/vishvananda/netlink":      "ops sync/backend sync/nginx/nginxproc vip",
 	"golang.org/x":                        "cmd migrate daemon ops component sync api group config vip internal",
@@ -94,14 +95,14 @@ var libraries = map[string]string{
 	"google.golang.org/protobuf":          "sync/telemetry/tracing api/admin",
 }
 
-// migrationIO are the only packages of migrate/ that are not pure.
+// migrationIO lists the only packages in migrate/ that may do I/O.
 const migrationIO = "migrate/clusterinput migrate/fileinput migrate/outputdir"
 
-// pureHelpers are the only packages of internal/ that gateway/ may import. The others read files, sockets or the clock.
-// Of internal/retry, gateway/ may use only Backoff, which TestGoFiles checks.
+// pureHelpers lists the packages in internal/ that are pure, which means that they use no files, sockets or clock. gateway/ may import
+// no other package from internal/. From internal/retry, it may use only Backoff, which TestGoFilesFollowConventions checks.
 const pureHelpers = "internal/retry internal/shell internal/sorted internal/spelling internal/textfile internal/units"
 
-// The pure folders only compute, and import none of the impure packages.
+// Packages in pureFolders only compute. They must not import the standard packages in impurePackages.
 const (
 	pure   = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway " + pureHelpers
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
@@ -124,7 +125,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// refusal says why a package may not import another, or "".
+// importViolation returns the reason why importer must not import the package, or "" if the import is allowed.
 func refusal(importer, imported string) string {
 	path, ours := strings.CutPrefix(imported, module+"/")
 	for folder, refused := range apart {
@@ -141,8 +142,9 @@ func refusal(importer, imported string) string {
 		}
 		return ""
 	}
+	// An import path without a dot in its first element belongs to the standard library.
 	if host, _, _ := strings.Cut(imported, "/"); !strings.Contains(host, ".") {
-		// A package whose name ends in "test" supports tests, as net/http/httptest does.
+		// Test support packages are exempt. Their names end in "test", like net/http/httptest.
 		isPure := inAny(importer, pure) && !inAny(importer, migrationIO) && !strings.HasSuffix(importer, "test")
 		if isPure && slices.Contains(strings.Fields(impure), imported) {
 			return "the package must stay pure"
@@ -157,7 +159,7 @@ func refusal(importer, imported string) string {
 	return "the library is not listed for this package"
 }
 
-// rank is the index of a package's entry in the order, or -1.
+// layerIndex returns the index of the package's layer in layerOrder, or -1 if it has none.
 func rank(path string) int {
 	found := -1
 	for i, folder := range order {
@@ -168,8 +170,8 @@ func rank(path string) int {
 	return found
 }
 
-// The tests of a package follow the order of the top-level folders. They may also use those packages of test/ that know nothing
-// of the product.
+// Test files have a looser rule: they only have to respect the order of the top-level folders. They may also import a standalone
+// package, which is a package in test/ that imports no product code.
 func TestImportsOfTests(t *testing.T) {
 	standalone := map[string]bool{}
 	for _, p := range packages(t) {
@@ -186,7 +188,7 @@ func TestImportsOfTests(t *testing.T) {
 	}
 }
 
-// topRank is the rank of a package's top-level folder; -1 for test/ and bench/.
+// topLevelLayerIndex returns the first index of the package's top-level folder in layerOrder. It returns -1 for test/ and bench/.
 func topRank(path string) int {
 	top, _, _ := strings.Cut(path, "/")
 	return slices.IndexFunc(order, func(folder string) bool { return within(folder, top) })
@@ -242,7 +244,7 @@ func within(path, folder string) bool {
 	return path == folder || strings.HasPrefix(path, folder+"/")
 }
 
-// inAny takes folders that are separated by spaces.
+// inAnyFolder reports whether path is in one of the folders, which are separated by spaces. An entry may also name a single file.
 func inAny(path, folders string) bool {
 	return slices.ContainsFunc(strings.Fields(folders), func(folder string) bool { return within(path, folder) })
 }

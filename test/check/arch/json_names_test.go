@@ -97,6 +97,7 @@ func (l *typeLoader) Import(path string) (*types.Package, error) {
 	return l.loaded[path], nil
 }
 
+// check type-checks one package. If the package is in encodingFolders, the types that it encodes as JSON are added to l.encoded.
 func (l *typeLoader) check(path string, syntax []*ast.File) *types.Package {
 	encodes := inAny(strings.TrimPrefix(path, module+"/"), encodingFolders)
 	config := types.Config{Importer: l, IgnoreFuncBodies: !encodes, Error: func(error) {}}

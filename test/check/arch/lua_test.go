@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// LuaJIT can corrupt its heap when it compiles such an allocation. lua/headgate/ffi/array.lua explains that, and prevents it.
+// LuaJIT can corrupt its heap when it compiles the allocation of a variable-length array, such as ffi.new("char[?]", n). The proxy's
+// Lua code must use lua/headgate/ffi/array.lua instead, which explains the bug and avoids it.
 func TestLuaAllocatesArraysSafely(t *testing.T) {
 	variableLength := regexp.MustCompile(`\b(new|ffi_new|typeof)\("[^"]*\[\?\]`)
 	isProxyCode := func(name string) bool {

@@ -10,11 +10,13 @@ import (
 	"testing"
 )
 
-// mayReadMessages are the places that format a message, or parse one that nginx or net/http has written.
+// mayReadMessages lists the files and folders that are exempt from the test below. Apart from tests and benchmarks, they format
+// messages, or parse messages from nginx or net/http.
 const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxproc/conf.go sync/nginx/includes/accept.go
 	ops/doctor/proxy.go component/remotemetrics`
 
-// Messages are for people, and must be free to change. Code reads Reason, Effect and Missing of a problem.
+// The Message field of a reported problem is written for people, and its wording may change at any time. Code must therefore not
+// branch on that text. It should use the problem's structured fields: Reason, Effect and Missing.
 func TestNoCodeMatchesOnAMessage(t *testing.T) {
 	for _, f := range files(t, isGo) {
 		if strings.HasSuffix(f.path, "_test.go") || inAny(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {
@@ -47,7 +49,8 @@ var (
 	regexpSearch = regexp.MustCompile(`^(Match|Find(All)?)String`)
 )
 
-// messageMatches returns the lines of a Go file that search a field called Message, or compare it with a literal.
+// findMessageMatches returns the numbers of the lines in a Go file that search a message, compare it with a non-empty literal, or
+// switch on it. A message is a field named Message or Consequence, or a value that is derived from such a field.
 func messageMatches(t *testing.T, source string) (lines []int) {
 	t.Helper()
 	fset := token.NewFileSet()

@@ -10,10 +10,11 @@ import (
 	"testing"
 )
 
-// Answers are data, so that commands, an API and a dashboard can show the same. Only cmd/ lays them out for a terminal.
+// Only cmd/ may format text for a terminal. Other packages return data, so that the command line, the API and the dashboard can all
+// present the same results.
 func TestOnlyCommandsPrint(t *testing.T) {
-	// These files talk to the user while a command runs: one asks the questions of `headgate init`, and the other reports each object as
-	// `headgate bootstrap` applies it.
+	// These two files are exempt, because they interact with the user while a command runs. The first asks the questions of `headgate
+	// init`, and the second reports each object that `headgate bootstrap` applies.
 	const interactive = "ops/setup/ask.go ops/clustersetup/cluster.go"
 	checked := func(path string) bool {
 		return isGo(path) && !strings.HasSuffix(path, "_test.go") && !inAny(path, interactive) &&
@@ -26,8 +27,10 @@ func TestOnlyCommandsPrint(t *testing.T) {
 	}
 }
 
-// printers finds uses of standard output and of tables, and exported functions that take an io.Writer in a file that writes
-// text. A file that only passes bytes on, such as an archive or the output of a child process, does not print.
+// findPrintingCode returns the names of everything in a Go source file that counts as printing:
+//   - uses of os.Stdout, tabwriter.NewWriter and the fmt.Print functions;
+//   - exported functions that take an io.Writer, if the file also formats text. A file that only copies bytes, such as an archive,
+//     may have such functions.
 func printers(t *testing.T, source string) []string {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)

@@ -51,7 +51,8 @@ func targets(t *testing.T) []string {
 	return names
 }
 
-// The start of a newcomer is exactly two commands, the first ones that the README shows.
+// A newcomer should need only two commands, "make run" and "make test". The README's code blocks must show no other make command, and
+// CI must run the same test command.
 func TestTheTwoCommands(t *testing.T) {
 	var commands []string
 	for _, line := range strings.Split(strings.Join(fences(read(t, "README.md")), "\n"), "\n") {
@@ -68,8 +69,12 @@ func TestTheTwoCommands(t *testing.T) {
 	}
 }
 
-// A code span that begins with a folder of this tree is a path of it, and one that ends in .go or .lua is the end of a path.
-// Spans with a space are commands, those that start with / lie on the host, and those with <name> or after "Write" are yet to be written.
+// Paths that the documentation mentions in backticks must exist. Two forms are checked:
+//   - A path that starts with a top-level folder is resolved from the repository root, and may contain "*".
+//   - Any other name that ends in .go or .lua must match the end of some source file's path.
+//
+// The test ignores commands (which contain spaces), absolute paths, paths with a <placeholder>, and files that the reader is told to
+// "Write".
 func TestPathsOfEveryPage(t *testing.T) {
 	const folders = `cmd|migrate|daemon|ops|component|sync|api|group|config|vip|gateway|internal|` +
 		`lua|web|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci`
@@ -82,7 +87,7 @@ func TestPathsOfEveryPage(t *testing.T) {
 			for _, name := range expand(m[1]) {
 				found := true
 				if top.MatchString(name) {
-					matches, _ := filepath.Glob(filepath.Join("..", "..", "..", name)) // top admits no bad pattern
+					matches, _ := filepath.Glob(filepath.Join("..", "..", "..", name)) // pathFromRoot only matches valid glob patterns
 					found = len(matches) > 0
 				} else if code.MatchString(name) {
 					found = slices.ContainsFunc(sources, func(f file) bool { return strings.HasSuffix(f.path, "/"+name) })
@@ -95,7 +100,7 @@ func TestPathsOfEveryPage(t *testing.T) {
 	}
 }
 
-// expand makes "a/b.go" and "a/c.go" of "a/{b,c}.go", as a shell does.
+// expandBraces expands braces like a shell: "a/{b,c}.go" becomes "a/b.go" and "a/c.go".
 func expand(text string) []string {
 	before, rest, _ := strings.Cut(text, "{")
 	choices, after, closed := strings.Cut(rest, "}")
@@ -120,12 +125,12 @@ func TestPagesThatCodeNames(t *testing.T) {
 	}
 }
 
-// fences gives the insides of the ```-blocks.
+// fencedCodeBlocks returns the content of each fenced code block in a Markdown text.
 func fences(text string) []string {
 	parts := strings.Split(text, "\n```")
 	var inside []string
 	for i := 1; i < len(parts); i += 2 {
-		_, body, _ := strings.Cut(parts[i], "\n") // the info string ends with the line
+		_, body, _ := strings.Cut(parts[i], "\n") // drop the rest of the opening line, such as "sh"
 		inside = append(inside, body)
 	}
 	return inside
@@ -143,9 +148,9 @@ func withoutFences(text string) string {
 func TestFences(t *testing.T) {
 	text := "a\n```sh\nmake run\n```\nb\n```\nx\ny\n```\n"
 	if got, want := fences(text), []string{"make run", "x\ny"}; !slices.Equal(got, want) {
-		t.Errorf("fences: %q, want %q", got, want)
+		t.Errorf("code blocks: got %q, want %q", got, want)
 	}
 	if got, want := withoutFences(text), "a\n\nb\n\n"; got != want {
-		t.Errorf("withoutFences: %q, want %q", got, want)
+		t.Errorf("text without code blocks: got %q, want %q", got, want)
 	}
 }

@@ -14,7 +14,7 @@ func TestNamesOfPackages(t *testing.T) {
 	refused := []string{"util", "utils", "common", "helper", "helpers", "types", "manager", "misc", "base", "shared", "sync"}
 	for _, p := range packages(t) {
 		if slices.Contains(refused, p.Name) {
-			t.Errorf("%s: no package is called %q: name it after what it holds", p.path(), p.Name)
+			t.Errorf("%s: the package name %q is not allowed: name the package after its content", p.path(), p.Name)
 		}
 		if strings.ContainsAny(p.Name, "_ABCDEFGHIJKLMNOPQRSTUVWXYZ") && !strings.HasSuffix(p.Name, "_test") {
 			t.Errorf("%s: the package name %q is not one lower-case noun", p.path(), p.Name)
@@ -22,7 +22,7 @@ func TestNamesOfPackages(t *testing.T) {
 	}
 }
 
-// So that import "sync" is always the standard one.
+// A Go file directly in sync/ would create a package named sync, which could be confused with the standard library's.
 func TestSyncHoldsNoGoFile(t *testing.T) {
 	for _, f := range files(t, isGo) {
 		if path.Dir(f.path) == "sync" {
@@ -34,7 +34,7 @@ func TestSyncHoldsNoGoFile(t *testing.T) {
 func TestEveryPackageHasAComment(t *testing.T) {
 	for _, p := range packages(t) {
 		if p.Doc == "" && len(p.GoFiles) > 0 {
-			t.Errorf("%s: no package comment: what it turns into what, what it never does, who runs it", p.path())
+			t.Errorf("%s: add a package comment that describes its input, output, limits and callers", p.path())
 		}
 	}
 }
@@ -58,6 +58,10 @@ type fault struct {
 	why  string
 }
 
+// findViolations checks a Go file against three conventions:
+//   - There are no init functions.
+//   - A call of time.Sleep or SkipNow has a comment with its reason, on the same line or on the line above.
+//   - Pure packages (gateway/ and its helpers, which only compute) do not read the clock or call retry.Sleep.
 func faults(fset *token.FileSet, f *ast.File) []fault {
 	var found []fault
 	report := func(n ast.Node, why string) {
@@ -70,7 +74,7 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
 			if n.Name.Name == "init" && n.Recv == nil {
-				report(n, "no init(): constructors build, Run starts")
+				report(n, "init() is not allowed: initialize in a constructor, and start work in Run")
 			}
 		case *ast.CallExpr:
 			called := selector(n.Fun)
@@ -87,12 +91,13 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 	return found
 }
 
-// needsReason names the calls that say nothing of their own; t.Skip and t.Skipf print their reason.
+// needsReason reports whether a call must be explained in a comment. t.Skip and t.Skipf need none, because they take the reason as an
+// argument.
 func needsReason(called string) bool {
 	return slices.Contains([]string{"time.Sleep", "t.SkipNow", "b.SkipNow"}, called)
 }
 
-// selector gives "x.Sel" of a call, else "".
+// qualifiedName returns an expression of the form x.Name as a string, such as "time.Sleep". For any other expression, it returns "".
 func selector(fun ast.Expr) string {
 	s, ok := fun.(*ast.SelectorExpr)
 	if !ok {
@@ -105,7 +110,7 @@ func selector(fun ast.Expr) string {
 	return x.Name + "." + s.Sel.Name
 }
 
-// linesWithComments holds every line on which a comment ends or stands.
+// linesWithComments returns the set of line numbers that contain a comment or a part of one.
 func linesWithComments(fset *token.FileSet, f *ast.File) map[int]bool {
 	lines := map[int]bool{}
 	for _, group := range f.Comments {
@@ -126,8 +131,8 @@ func TestFaults(t *testing.T) {
 		{"init", "sync/x/x.go", "package x\nfunc init() {}", 1},
 		{"method called init", "sync/x/x.go", "package x\ntype T int\nfunc (T) init() {}", 0},
 		{"bare sleep", "sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\ttime.Sleep(1)\n}", 1},
-		{"sleep with its reason", "sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\t// The kernel tells nobody.\n\ttime.Sleep(1)\n}", 0},
-		{"skip with its reason", "sync/x/x.go", "package x\nfunc f(t T) {\n\tt.Skip(\"no nginx\") // an editor's machine\n}", 0},
+		{"sleep with its reason", "sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\t// There is no event to wait for.\n\ttime.Sleep(1)\n}", 0},
+		{"skip with its reason", "sync/x/x.go", "package x\nfunc f(t T) {\n\tt.Skip(\"no nginx\") // it is optional\n}", 0},
 		{"clock in gateway", "gateway/x/x.go", "package x\nimport \"time\"\nvar _ = time.Now()", 1},
 		{"clock in sync", "sync/x/x.go", "package x\nimport \"time\"\nvar _ = time.Now()", 0},
 	} {
@@ -137,14 +142,15 @@ func TestFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := faults(fset, parsed); len(got) != c.want {
-			t.Errorf("%s: %d faults, want %d: %v", c.name, len(got), c.want, got)
+			t.Errorf("%s: %d violations, want %d: %v", c.name, len(got), c.want, got)
 		}
 	}
 }
 
-// What belongs to one machine, and where packages come from, is the builder's affair.
+// The repository must build on any machine and with any package mirror. No file may therefore contain a machine-specific path or the
+// host name of a package registry.
 func TestNoFileNamesAMachine(t *testing.T) {
-	// Put together here, so that this file does not name them either.
+	// The strings are split so that this file passes its own test.
 	refused := []string{
 		"/" + "work/", "/" + "farm/", "/" + "home/",
 		"proxy." + "golang.org", "sum." + "golang.org", "goproxy." + "io", "goproxy." + "cn",
@@ -162,7 +168,7 @@ func TestNoFileNamesAMachine(t *testing.T) {
 	}
 }
 
-// A key in the tree is a key that someone will trust one day: examples and tests make theirs when they run.
+// A committed private key might end up in production. Examples and tests must generate their keys when they run.
 func TestNoKeyIsCommitted(t *testing.T) {
 	marks := []string{"-----BEGIN " + "PRIVATE KEY", "-----BEGIN " + "RSA PRIVATE KEY", "-----BEGIN " + "EC PRIVATE KEY"}
 	for _, f := range files(t, func(string) bool { return true }) {

@@ -1,6 +1,8 @@
-// Package docs tests what the pages promise: each headgate command in them exists with its flags, each headgate.yaml in
-// them is accepted by the binary, each link leads to a page and to a heading in it, an index lists every page, and the
-// alerts and the Grafana dashboard use metrics that exist.
+// Package docs checks the documentation against the product:
+//   - Every headgate command and flag that a page shows exists.
+//   - The binary accepts every example of headgate.yaml.
+//   - Every link points to an existing page and heading, and an index lists every page.
+//   - The alert rules and the Grafana dashboard use only metrics that exist.
 package docs
 
 import (
@@ -21,17 +23,17 @@ import (
 	"headgate/test/kit/product"
 )
 
-var binary string // of headgate
+var binary string // the path of the headgate executable; set by TestMain
 
 func TestMain(m *testing.M) { product.Main(m, &binary) }
 
-// page is one Markdown file, its path relative to the root of the repository.
+// page is a Markdown file. Its path is relative to the repository root.
 type page struct{ path, text string }
 
-// pages gives those that people read: docs/, those of the root and the collection's.
+// readPages returns all pages in docs/, the main README, the contribution guide and the README of the Ansible collection.
 func pages(t *testing.T) []page {
 	t.Helper()
-	product.LookAt(t, "docs", "ansible")
+	product.LookAt(t, "docs", "ansible") // makes Go's test cache depend on these folders
 	root := os.DirFS("../../..")
 	list := []string{"README.md", "CONTRIBUTING.md", "ansible/README.md"}
 	err := fs.WalkDir(root, "docs", func(name string, entry fs.DirEntry, err error) error {
@@ -58,19 +60,18 @@ func TestSplit(t *testing.T) {
 	blocks, rest := markdown.Split("a\n```sh\nx\n```\nb\n- c\n  ```yaml\n  k: v\n    w: z\n  ```\n")
 	want := []markdown.Block{{Language: "sh", Text: "x\n", Line: 2}, {Language: "yaml", Text: "k: v\n  w: z\n", Line: 7}}
 	if !slices.Equal(blocks, want) || rest != "a\nb\n- c\n\n" {
-		t.Errorf("%+v and %q", blocks, rest)
+		t.Errorf("got the blocks %+v and the prose %q", blocks, rest)
 	}
 }
 
-// A command of a page: in a fenced block of a shell or of a unit, or a code span.
 var (
 	span = regexp.MustCompile("`([^`\n]+)`")
-	// word is where a call of the binary begins in a line: at its start, behind a shell's operator, a program that
-	// runs another one, or a path.
+	// headgateCall matches an invocation of headgate and captures its arguments. The invocation may start the line, or follow a shell
+	// operator, a prompt, "ssh HOST" or "-exec".
 	call = regexp.MustCompile(`(?:^|[|;&(=]\s*|\$ |\bssh \S+ '?|-exec )(?:/usr/bin/|bin/)?headgate((?:\s+[^|;&)<>#]+)?)`)
 )
 
-// calls gives the arguments of each call of headgate in a line of shell.
+// findHeadgateCalls returns the arguments of each invocation of headgate in a shell command line.
 func calls(line string) [][]string {
 	var all [][]string
 	for _, found := range call.FindAllStringSubmatch(strings.TrimSpace(line), -1) {
@@ -83,7 +84,7 @@ func calls(line string) [][]string {
 
 var token = regexp.MustCompile(`'[^']*'|"[^"]*"|[^\s'"]+`)
 
-// shellWords splits at spaces and keeps what is quoted together.
+// splitShellWords splits text at spaces. A quoted string counts as one word, and loses its quotes.
 func shellWords(text string) []string {
 	var words []string
 	for _, w := range token.FindAllString(text, -1) {
@@ -109,12 +110,13 @@ func TestCalls(t *testing.T) {
 	}
 }
 
+// Commands are collected from shell code blocks and from inline code.
 func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 	known := &commands{t: t, help: map[string]string{}}
 	count := 0
 	for _, p := range pages(t) {
 		if strings.HasPrefix(p.text, "<!-- Generated") {
-			continue // made of the commands themselves
+			continue // generated from the code, so it cannot be outdated
 		}
 		blocks, rest := markdown.Split(p.text)
 		var lines []string
@@ -140,25 +142,26 @@ func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 	}
 }
 
-// commands asks the binary for its help, once for each command.
+// commandValidator checks command lines against the output of the binary's --help.
 type commands struct {
 	t    *testing.T
-	help map[string]string
+	help map[string]string // cached help texts, by command, such as "vip status"
 }
 
-// of gives the help of a command, "" where there is none such.
+// helpFor returns the help text of a command, or "" if the command does not exist.
 func (c *commands) of(words []string) string {
 	key := strings.Join(words, " ")
 	if text, asked := c.help[key]; asked {
 		return text
 	}
-	out, err := exec.CommandContext(c.t.Context(), binary, append(slices.Clone(words), "--help")...).CombinedOutput() //nolint:gosec // the product
+	out, err := exec.CommandContext(c.t.Context(), binary, append(slices.Clone(words), "--help")...).CombinedOutput() //nolint:gosec // the binary under test
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		c.t.Fatal(err)
 	}
 	text := string(out)
-	// The help of an unknown sub-command is that of the command above it.
+	// For an unknown subcommand, the binary prints the parent's help. The command therefore exists only if the text lists it as an alias,
+	// or has a usage line for it. In a usage line, the command is followed by "[flags]", by nothing, or by an upper-case ARGUMENT.
 	alias := regexp.MustCompile(`\nAliases:\n.*, ` + regexp.QuoteMeta(key) + `\n`).MatchString(text)
 	if err != nil || !alias && !strings.Contains(text, "\n  headgate "+key+" [") && !strings.Contains(text, "\n  headgate "+key+"\n") &&
 		!regexp.MustCompile(`\n  headgate `+regexp.QuoteMeta(key)+` [A-Z]`).MatchString(text) {
@@ -168,7 +171,7 @@ func (c *commands) of(words []string) string {
 	return text
 }
 
-// check finds the command that the words name, and then each of its flags in its help.
+// validate returns an error if the arguments name an unknown command, or a flag that the command's help does not list.
 func (c *commands) check(words []string) error {
 	if words[0] == "help" || strings.HasPrefix(words[0], "-") {
 		return nil
@@ -179,7 +182,7 @@ func (c *commands) check(words []string) error {
 		return fmt.Errorf("there is no command %q", words[0])
 	}
 	for _, next := range words[1:] {
-		// A command with sub-commands takes no other words.
+		// A command that has subcommands takes no positional arguments, so its next word must be a subcommand or a flag.
 		if !strings.Contains(text, "\nAvailable Commands:") || strings.HasPrefix(next, "-") {
 			break
 		}
@@ -196,13 +199,14 @@ func (c *commands) check(words []string) error {
 	return nil
 }
 
+// helpListsFlag reports whether a help text lists the flag, in its long form ("--output") or its short form ("-o").
 func flagIn(help, name string) bool {
 	return regexp.MustCompile(`(?m)^ +(-\w, )?`+regexp.QuoteMeta(name)+`\b`).MatchString(help) ||
 		regexp.MustCompile(`(?m)^ +`+regexp.QuoteMeta(name)+`, --`).MatchString(help)
 }
 
 func TestMistakesInCommandsAreFound(t *testing.T) {
-	product.LookAt(t)
+	product.LookAt(t) // makes Go's test cache depend on the product's sources
 	known := &commands{t: t, help: map[string]string{}}
 	for words, good := range map[string]bool{
 		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "peers shop/web -o json": true, "explain -X POST http://x/": true,
@@ -214,7 +218,7 @@ func TestMistakesInCommandsAreFound(t *testing.T) {
 	}
 }
 
-// A YAML block whose first line names headgate.yaml is one, and the binary accepts it.
+// A YAML block counts as a configuration if its first line is a comment that mentions headgate.yaml.
 func TestEveryConfigurationIsAccepted(t *testing.T) {
 	count := 0
 	for _, p := range pages(t) {
@@ -238,14 +242,15 @@ func TestEveryConfigurationIsAccepted(t *testing.T) {
 	}
 }
 
-// accept runs the one command that reads the configuration and nothing else.
+// validateConfig has the binary load a configuration, and returns its output. It runs "headgate rbac", because that command needs
+// nothing but the configuration.
 func accept(t *testing.T, text string) (string, error) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "rbac", "--config", file).CombinedOutput() //nolint:gosec // the product
+	out, err := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "rbac", "--config", file).CombinedOutput() //nolint:gosec // the binary under test
 	return string(out), err
 }
 
@@ -294,7 +299,8 @@ func TestAnchors(t *testing.T) {
 	}
 }
 
-// A page is listed by the README.md of its folder or, without one, by that of docs.
+// Each page must be linked from the README.md in its folder. If the folder has none, or the page is that README, the link must be in
+// docs/README.md.
 func TestAnIndexListsEveryPage(t *testing.T) {
 	all := map[string]string{}
 	for _, p := range pages(t) {

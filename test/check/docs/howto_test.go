@@ -8,7 +8,8 @@ import (
 	"headgate/test/system/howto"
 )
 
-// test/system/howto runs every page in the folder, so a guide that passes here also has a test that covers all its code blocks.
+// Every how-to guide must have the structure that howto.Parse expects. The system tests in test/system/howto rely on that structure to
+// execute all code blocks of every guide.
 func TestEveryHowToHasTheStructureAndCanBeRun(t *testing.T) {
 	for _, p := range pages(t) {
 		if path.Dir(p.path) != "docs/howto" {
@@ -20,6 +21,7 @@ func TestEveryHowToHasTheStructureAndCanBeRun(t *testing.T) {
 	}
 }
 
+// A valid guide becomes invalid without its goal, its prerequisites, a step's number, a YAML block's file name or the expected output.
 func TestMistakesInAHowToAreFound(t *testing.T) {
 	const good = "# Title\n\nThe goal.\n\n## Prerequisites\n\n- [A](a.md)\n\n## 1. Save\n\n```yaml\n# a.yaml\nk: v\n```\n\n" +
 		"## 2. Check\n\n```sh\ncat a.yaml\n```\n\n```text\nk: v\n```\n"
@@ -33,6 +35,7 @@ func TestMistakesInAHowToAreFound(t *testing.T) {
 	}
 }
 
+// In a guide's expected output, "..." matches any text, or any number of lines if it stands alone. Differences in whitespace are ignored.
 func TestExpectedOutputOfAHowTo(t *testing.T) {
 	step := howto.Step{Output: "HTTP/2 200\n...\nage: ...\n"}
 	for output, want := range map[string]bool{

@@ -23,7 +23,9 @@ func TestSupportedVersionsAreThoseOfTheCode(t *testing.T) {
 	}
 }
 
-// A reader who appends such a block to the file from `headgate init` gets a section twice.
+// Some pages show a YAML block that the reader should add to headgate.yaml. If `headgate init` has already written the same top-level
+// section, such as "vip:", appending the block would duplicate that key. The section's line must then have a comment that tells the
+// reader where to put the settings.
 func TestAdditionsFitTheFileOfInit(t *testing.T) {
 	sectionOfInit := regexp.MustCompile("# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
 	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid

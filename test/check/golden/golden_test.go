@@ -1,6 +1,8 @@
-// Package golden carries the cases of gateway/compose on to what nginx and Lua get: the objects of each case stand
-// in its file as lua.json; the nginx.conf is one for all of them, and the few that differ have a diff
-// in testdata. The cases of testdata/folders start one step earlier, at a folder of manifests.
+// Package golden compares the data that headgate generates for nginx with golden files.
+// It reuses the test cases of gateway/compose, which turn Kubernetes objects into a routing model. From each model, it generates the
+// state for the Lua code in nginx, and nginx.conf. The expected state is the section lua.json in the case's txtar file. Most cases
+// share one expected nginx.conf in testdata, and the others have a diff against it there.
+// The cases in testdata/folders start one step earlier, with a folder of manifest files.
 package golden
 
 import (
@@ -32,7 +34,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the goldens")
 
-// layout is a machine that does not exist: goldens are the same everywhere.
+// fixedLayout returns made-up file paths for nginx.conf, so that the golden files are the same on every machine.
 func layout() nginxconf.Layout {
 	return nginxconf.Layout{
 		Modules: []string{"/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"},
@@ -50,7 +52,8 @@ func listeners(http, https string) []model.Listener {
 	}
 }
 
-// cases runs every case of gateway/compose and hands each step's model on.
+// forEachModel runs every test case of gateway/compose, and calls visit with the model of each of its steps. stepDir is the prefix of
+// that step's files in the txtar archive, and is empty for the first step. With -update, the archive is written back afterwards.
 func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir string, m *model.Model)) {
 	t.Helper()
 	root := os.DirFS("../../../gateway/compose")
@@ -89,9 +92,9 @@ func TestObjects(t *testing.T) {
 	})
 }
 
-// TestConfigurations proves that no object ever changes nginx.conf but by the profiles that it needs: a case whose
-// settings are the usual ones, and whose routes have the usual profile, gets the usual file to the byte. Of a case of
-// several steps the first has a diff where it needs one.
+// Kubernetes objects should rarely change nginx.conf, because each change needs a reload. All cases must therefore produce the same
+// base file, byte for byte, unless they use other global settings, TLS passthrough, limits or extra profiles. (A profile is a set of
+// route settings that only nginx directives can apply.) Such a case has its own golden file, which covers only its first step.
 func TestConfigurations(t *testing.T) {
 	configs := map[string]string{}
 	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
@@ -100,7 +103,7 @@ func TestConfigurations(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(config.Refused) > 0 {
-			t.Errorf("profiles that build should not have made: %v", config.Refused)
+			t.Errorf("the model has profiles that cannot be rendered: %v", config.Refused)
 		}
 		name := goldenconf.Base
 		usual := composetest.Defaults()
@@ -123,7 +126,8 @@ func TestConfigurations(t *testing.T) {
 	goldenconf.Compare(t, "testdata", configs)
 }
 
-// TestNginxAccepts has the nginx of this machine judge the configuration of every case.
+// The installed nginx must accept the configuration of every case. Identical configurations have the same Generation, and are tested
+// only once.
 func TestNginxAccepts(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	needs.OrSkip(t, err)
@@ -141,6 +145,7 @@ func TestNginxAccepts(t *testing.T) {
 	})
 }
 
+// validateWithNginx renders the model with real paths in a temporary folder, and runs "nginx -t" on the result.
 func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 	t.Helper()
 	dir := t.TempDir()
@@ -160,7 +165,7 @@ func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 	l.ErrorLog, l.StateLog = filepath.Join(dir, "error.log"), filepath.Join(dir, "state.log")
 	l.DefaultCertificate, l.DefaultKey = certificate(t, dir)
 	l.TLSDir = filepath.Join(dir, "tls")
-	// nginx -t binds the ports, and those of the goldens may be taken.
+	// "nginx -t" binds the listeners' ports, and ports 80 and 443 may be in use.
 	here := *m
 	here.Listeners = listeners(product.FreeAddress(t), product.FreeAddress(t))
 	config, err := nginxconf.Render(&here, l)
@@ -183,7 +188,7 @@ func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 	}
 }
 
-// certificate has openssl make the default certificate: any will do.
+// createCertificate writes a self-signed certificate and its key to dir, and returns their paths.
 func certificate(t *testing.T, dir string) (crt, key string) {
 	t.Helper()
 	crt, key = filepath.Join(dir, "default.crt"), filepath.Join(dir, "default.key")
@@ -195,7 +200,8 @@ func certificate(t *testing.T, dir string) (crt, key string) {
 	return crt, key
 }
 
-// TestFolders builds from folders of manifests. A case holds the files of the folder under in/, and what must come out.
+// Each case is a txtar archive. Its files under in/ are written to a folder and read as manifests. Its files "model" and "problems"
+// are the expected results.
 func TestFolders(t *testing.T) {
 	names, err := filepath.Glob("testdata/folders/*.txtar")
 	if err != nil || len(names) == 0 {

@@ -11,10 +11,11 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// TestNoAnnotationIsSyntaxOfNginx gives each annotation values that would be syntax in nginx.conf, beside all that it
-// takes to be looked at: none of them may stand there, and what stands there must be what stands there without them
-// but for profiles.
+// An Ingress annotation must not be able to inject text into nginx.conf. The test sets each supported annotation to values that
+// combine the marker "evil" with nginx syntax, such as ";" or "}". The marker must never appear in the rendered file. The values must
+// also be rejected before rendering, so the renderer's own safety check (config.Refused) must find nothing.
 func TestNoAnnotationIsSyntaxOfNginx_Integration(t *testing.T) {
+	// TestCertificate is a shorthand of the test fixtures for a generated TLS Secret. With "ca: too", the Secret also has a CA certificate.
 	const objects = `kind: TestCertificate
 metadata: {namespace: shop, name: peers}
 dnsNames: [client.example]
@@ -41,13 +42,14 @@ spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, back
 			for _, protocol := range []string{"HTTPS", "FCGI", "HTTP"} {
 				in := *s.Ingresses[0]
 				in.Annotations = map[string]string{"kubernetes.io/ingress.class": "headgate"}
+				// Some annotations are only read together with a certain backend protocol, a client certificate or cookie affinity.
 				for name, value := range map[string]string{
 					"backend-protocol": protocol, "proxy-ssl-secret": "peers", "affinity": "cookie", a.Name: hostile,
 				} {
 					in.Annotations[annotations.DefaultPrefix+"/"+name] = value
 				}
 				next := *s
-				next.Ingresses = next.Ingresses[:0:0]
+				next.Ingresses = next.Ingresses[:0:0] // zero capacity, so append leaves the base snapshot unchanged
 				next.Ingresses = append(next.Ingresses, &in)
 				config, err := nginxconf.Render(compose.New(composetest.Defaults()).Build(&next, composetest.Now()).Model, layout())
 				if err != nil {
