@@ -9,6 +9,7 @@ import (
 	"testing/fstest"
 )
 
+// The handler for the dashboard's static files must support ETags and gzip, and must not serve folders or paths with "..".
 func TestFiles(t *testing.T) {
 	f := &files{from: fstest.MapFS{"index.html": {Data: []byte("page")}, "assets/app.js": {Data: []byte("script")}}}
 	get := func(path, header, value string) *httptest.ResponseRecorder {

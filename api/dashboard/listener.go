@@ -18,30 +18,31 @@ import (
 
 const (
 	retryPeriod = 2 * time.Second
-	// maxConnections leaves the daemon its file descriptors, whatever clients do.
+	// maxConnections keeps clients of the dashboard from using up the daemon's file descriptors.
 	maxConnections = 2048
 )
 
-// Listener holds the port of the dashboard, or waits for it. A port in use never stops the daemon.
+// Listener is the dashboard's TCP listener. If the port is in use, it keeps retrying instead of stopping the daemon.
 type Listener struct {
-	address string // "" if it is off
+	address string // empty if the dashboard is disabled
 	log     *slog.Logger
 
 	mu    sync.Mutex
 	bound net.Listener
-	why   error // why nothing is bound
+	why   error // the reason why bound is nil
 }
 
-// Listen tries once to bind address.
+// Listen makes a first attempt to bind address. If that fails, Serve retries, and Address reports the error meanwhile.
 func Listen(ctx context.Context, address string, log *slog.Logger) *Listener {
 	l := &Listener{address: address, log: log}
 	l.bind(ctx)
 	return l
 }
 
-// Off makes a Listener that never listens.
+// Disabled returns a Listener that never listens. Its Address method returns reason as an error.
 func Off(why string) *Listener { return &Listener{why: errors.New(why)} }
 
+// bind returns the open listener, and opens it first if necessary. It returns nil if the port cannot be bound.
 func (l *Listener) bind(ctx context.Context) net.Listener {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +60,7 @@ func (l *Listener) bind(ctx context.Context) net.Listener {
 	return bound
 }
 
-// Address returns where the dashboard is served, or why it is not.
+// Address returns the address on which the dashboard listens, or an error that explains why it does not listen.
 func (l *Listener) Address() (netip.AddrPort, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +70,7 @@ func (l *Listener) Address() (netip.AddrPort, error) {
 	return netip.ParseAddrPort(l.bound.Addr().String())
 }
 
-// Serve answers with h from when the port is free until ctx ends.
+// Serve serves h until ctx ends. It retries while the port is in use, and reopens the port if the listener fails.
 func (l *Listener) Serve(ctx context.Context, h http.Handler) {
 	for l.address != "" && ctx.Err() == nil {
 		if bound := l.bind(ctx); bound != nil {
@@ -85,7 +86,7 @@ func (l *Listener) Serve(ctx context.Context, h http.Handler) {
 	}
 }
 
-// Close gives the port up.
+// Close releases the port.
 func (l *Listener) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 	"headgate/api/auth"
 )
 
-// Link logs one browser in, by either of its URLs.
+// Link is a one-time login link for the dashboard. URL uses the local address, and PublicURL the published one, if there is one.
+// Both contain the same code, so only one of them can be used.
 type Link struct {
 	URL       string    `json:"url"`
 	PublicURL string    `json:"publicUrl,omitempty"`
@@ -28,7 +29,8 @@ type nameInput struct {
 	Name string `path:"name" doc:"Name of the token or session."`
 }
 
-// Operations are those about sessions and tokens. Only their handlers use the fields of s.
+// Operations returns the API operations for sessions, login links and tokens.
+// It may be called before the fields of s are set, because only the handlers use them.
 func (s *Site) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("getSession", "GET /session", "Who is calling, and with which role.", func(ctx context.Context, _ api.None) (api.Caller, error) {
@@ -66,6 +68,7 @@ func (s *Site) createLink(ctx context.Context, in struct{ Body auth.Grant }) (Li
 	return link, nil
 }
 
+// serveLoginLink handles a login link: it exchanges the code for a session cookie, and redirects to the dashboard.
 func (s *Site) followLink(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" { // a preview or a prefetch must not use the link up
@@ -90,7 +93,7 @@ func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 	return s.begin(ctx, e.Header, e.Request, session), nil
 }
 
-// begin hands a new session to the browser.
+// startBrowserSession sets the cookie of a new session, and records the login in the audit trail.
 func (s *Site) begin(ctx context.Context, answer http.Header, r *http.Request, session auth.Issued) api.Caller {
 	cookie := s.cookie(r)
 	cookie.Value, cookie.MaxAge = session.Secret, int(session.Expires.Sub(session.Created).Seconds())
@@ -111,10 +114,11 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 	return api.None{}, err
 }
 
-// cookie has the port in its name: browsers share cookies among ports, and people open tunnels to several hosts.
+// sessionCookie returns the session cookie without a value. Its name includes the port, because browsers share cookies between ports,
+// and administrators often have SSH tunnels to several hosts on different ports of localhost.
 func (s *Site) cookie(r *http.Request) *http.Cookie {
 	c := &http.Cookie{Name: "headgate" + (&url.URL{Host: r.Host}).Port(), Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
-	if s.published(r) { // the prefix keeps sibling domains from setting it
+	if s.published(r) { // the __Host- prefix keeps sibling domains from setting the cookie
 		c.Name = "__Host-" + c.Name
 		c.Path = "/"
 		c.Secure = true

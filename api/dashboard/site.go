@@ -1,5 +1,5 @@
-// Package dashboard is the TCP listener of the dashboard and the API. It checks Host and Origin, finds out who is calling, and
-// serves the static files. It has no answers about the gateway: those come from the table of api. daemon runs it.
+// Package dashboard is the HTTP server for the web dashboard and the API. It checks the Host and Origin headers, authenticates the
+// caller, and serves the static files. It passes API requests on to package api. Package daemon runs it.
 package dashboard
 
 import (
@@ -15,25 +15,25 @@ import (
 	"headgate/api/auth"
 )
 
-// policy allows the page its own files and its own API, and nothing inline.
+// contentSecurityPolicy lets the page use only its own files and API, and forbids inline scripts and styles.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; font-src 'self'; manifest-src 'self'; " +
 	"img-src 'self' data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
-// transferTime bounds the reading of a body and the writing of a file.
+// transferTimeout limits the time for reading a request body and for sending a static file.
 const transferTime = time.Minute
 
-// Site is what the listener serves. All fields are required.
+// Site holds the dependencies of the dashboard's HTTP handler. All fields are required.
 type Site struct {
 	Listener *Listener
 	API      *api.Server
 	Keyring  *auth.Keyring
 	Trail    *audit.Trail
 	Files    fs.FS
-	// PublicURL returns the origin under which a proxy publishes the site, or "".
+	// PublicURL returns the HTTPS origin under which a reverse proxy publishes the dashboard, or "" if it is not published.
 	PublicURL func() string
 }
 
-// Handler serves the site.
+// Handler returns the handler for all paths. It sets security headers, and rejects unknown hostnames and cross-origin requests.
 func (s *Site) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/api/", s.serveAPI)
@@ -66,8 +66,8 @@ func crossOrigin() error {
 	return api.Errorf(http.StatusForbidden, "the request does not come from the dashboard's own page: a program sends a token, and no Origin header")
 }
 
-// originOf returns the origin that a request was sent to, or "" if that is not ours, as after DNS rebinding. Any port is
-// accepted on loopback, because ssh -L may choose another.
+// targetOrigin returns the origin to which a request was sent. To prevent DNS rebinding, it returns "" unless the Host header names
+// loopback or the public URL. Any port is accepted on loopback, because `ssh -L` may use a different local port.
 func (s *Site) originOf(r *http.Request) string {
 	host := strings.ToLower(r.Host)
 	name := (&url.URL{Host: host}).Hostname()
@@ -91,7 +91,8 @@ func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
 	s.API.Serve(w, r, caller)
 }
 
-// fromOwnPage is asked once a wrong Origin is ruled out. SameSite is not enough: it ignores ports and subdomains.
+// isFromOwnPage protects cookie sessions against cross-site request forgery. SameSite cookies are not enough, because they ignore
+// ports and subdomains. Handler has already rejected foreign Origin headers, so any Origin header here is the dashboard's own.
 func fromOwnPage(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
 		return site == "same-origin" || site == "none"
@@ -99,7 +100,8 @@ func fromOwnPage(r *http.Request) bool {
 	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Origin") != ""
 }
 
-// identify takes the first valid credential: Authorization may be meant for a proxy in front.
+// authenticate returns the caller for the first valid credential in the request, or an anonymous caller.
+// An invalid Authorization header is no error, because it may be meant for a proxy in front of the dashboard.
 func (s *Site) identify(r *http.Request) (api.Caller, auth.Kind) {
 	for _, shown := range []struct {
 		kind   auth.Kind
@@ -116,7 +118,7 @@ func (s *Site) identify(r *http.Request) (api.Caller, auth.Kind) {
 	return api.Caller{}, ""
 }
 
-// who adds the client's address, where a proxy names one.
+// auditName returns the caller's name for the audit trail. Behind the public reverse proxy, it adds the client IP from X-Real-IP.
 func (s *Site) who(r *http.Request, c auth.Credential) string {
 	if client, err := netip.ParseAddr(r.Header.Get("X-Real-Ip")); err == nil && s.published(r) {
 		return c.Who() + " from " + client.WithZone("").String()

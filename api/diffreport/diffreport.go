@@ -7,22 +7,22 @@ import (
 	"headgate/gateway/plan"
 )
 
-// Report is what would change.
+// Report lists what would change if a set of manifests were applied.
 type Report struct {
-	Revision uint64   `json:"revision"` // that the proxy has now
-	Pushes   []Change `json:"pushes"`
-	Reloads  []Reload `json:"reloads"`
+	Revision uint64   `json:"revision"` // the proxy's current revision
+	Pushes   []Change `json:"pushes"`   // changes that are sent to the running nginx, without a reload
+	Reloads  []Reload `json:"reloads"`  // the reasons why nginx would have to reload
 	Problems Problems `json:"problems"`
 	// Notes say what could not be compared.
 	Notes []string `json:"notes"`
 }
 
-// Change is one object.
+// Change is the change of one object in the proxy's state.
 type Change struct {
 	Action Action `json:"action"`
-	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting", "port", "listener"
+	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of" (a hostname), "setting", "port" or "listener"
 	Name   string `json:"name"`
-	// Details say what changes within it, a line each.
+	// Details describes the changes within the object, one line each.
 	Details []string `json:"details"`
 }
 
@@ -36,13 +36,13 @@ const (
 	Remove Action = "remove"
 )
 
-// Reload is one reason to reload.
+// Reload is one reason for a reload of nginx.
 type Reload struct {
 	Reason plan.Reason `json:"reason"`
 	Detail string      `json:"detail,omitempty"`
 }
 
-// Problems of objects that come and go.
+// Problems lists the mistakes in Kubernetes objects that the change would introduce (New) or fix (Gone).
 type Problems struct {
 	New  []admin.Problem `json:"new"`
 	Gone []admin.Problem `json:"gone"`

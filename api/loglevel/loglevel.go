@@ -1,5 +1,5 @@
-// Package loglevel shows and sets the log level of a running process. The daemon has operations in its API for that. The VIP process
-// serves Handler, and Ask is the client of that.
+// Package loglevel reads and changes the log level of a running headgate process. The daemon offers that through its API.
+// headgate-vip serves Handler on its Unix socket, and GetOrSet is the client for that handler.
 package loglevel
 
 import (
@@ -19,12 +19,12 @@ import (
 // Path is where Handler is mounted.
 const Path = "/v1/log-level"
 
-// Answer is what the process says: the level that is in force.
+// Answer is the JSON body of both a response and a PUT request.
 type Answer struct {
 	Level config.LogLevel `json:"level"`
 }
 
-// Parse reads a level. The error says what to write.
+// Parse validates the name of a log level. The error lists the valid names.
 func Parse(text string) (config.LogLevel, error) {
 	switch l := config.LogLevel(text); l {
 	case config.Debug, config.Info, config.Warn, config.Error:
@@ -33,7 +33,7 @@ func Parse(text string) (config.LogLevel, error) {
 	return "", fmt.Errorf("%q is not a log level: write debug, info, warn or error", text)
 }
 
-// Of is the slog.Level of a level that Parse or the configuration gave; info for any other.
+// ToSlog converts a configured level to a slog.Level. An unknown level yields slog.LevelInfo.
 func Of(l config.LogLevel) slog.Level {
 	switch l {
 	case config.Debug:
@@ -47,7 +47,7 @@ func Of(l config.LogLevel) slog.Level {
 	return slog.LevelInfo
 }
 
-// name is the level that is written for l: those of slog between ours count as the less severe one.
+// fromSlog converts a slog.Level to the name of a level. A value between two named levels yields the less severe one.
 func name(l slog.Level) config.LogLevel {
 	switch {
 	case l < slog.LevelInfo:
@@ -60,11 +60,11 @@ func name(l slog.Level) config.LogLevel {
 	return config.Error
 }
 
-// maxBody bounds an Answer that is sent.
+// maxBodyBytes limits the size of a request or response body.
 const maxBody = 256
 
-// Handler answers GET with the current level, and sets it on a PUT of an Answer. It has no authentication, so mount it only where
-// administrators alone can reach it.
+// Handler returns the current level for GET, and sets the level for PUT.
+// It has no authentication, so mount it only where nobody but administrators can reach it.
 func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method {
@@ -87,14 +87,14 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(Current(level)) // a client that left needs no answer
+		_ = json.NewEncoder(w).Encode(Current(level)) // fails only if the client is gone
 	})
 }
 
-// Current names the level in force.
+// Current returns the current level.
 func Current(level *slog.LevelVar) Answer { return Answer{name(level.Level())} }
 
-// Set reports the change at both levels, so that a log that falls silent says why.
+// Set changes the level. It logs a warning first, while the old level still applies, so that a log that goes quiet shows the reason.
 func Set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
 	before := name(level.Level())
 	if before == l {
@@ -104,15 +104,15 @@ func Set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
 	level.Set(Of(l))
 }
 
-// ErrUnreachable reports that no process answers on the socket, or that the caller may not ask it.
+// ErrUnreachable means that no process responds on the socket, or that the caller may not open it.
 var ErrUnreachable = errors.New("no process answers")
 
-// ErrRefused reports that a process answered, and did not do what it was asked for.
+// ErrRefused means that the process responded with an error.
 var ErrRefused = errors.New("not done")
 
 const timeout = 5 * time.Second
 
-// Ask asks the process on the unix socket for its level, and sets it first unless wanted is "".
+// GetOrSet returns the log level of the process on the Unix socket at path. If wanted is not empty, it sets that level first.
 func Ask(ctx context.Context, path string, wanted config.LogLevel) (config.LogLevel, error) {
 	method := http.MethodGet
 	body := ""

@@ -14,7 +14,7 @@ import (
 	"headgate/config"
 )
 
-// serve puts h on a socket, as the admin sockets do.
+// serveOnSocket serves h on a Unix socket until the test ends, and returns the socket's path.
 func serve(t *testing.T, h http.Handler) string {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "admin.sock")
@@ -48,11 +48,12 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 			t.Errorf("after %q: %q, %v, %v", l, got, err, level.Level())
 		}
 	}
-	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 { // not when it was error
-		t.Errorf("told %d times:\n%s", n, out)
+	// Of the four changes, the one from the level "error" is not logged, because the message is a warning.
+	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 {
+		t.Errorf("%d changes were logged, want 3:\n%s", n, out)
 	}
 	if _, err := Ask(t.Context(), socket, "loud"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), `"loud" is not a log level: write debug`) {
-		t.Errorf("a level that is none: %v", err)
+		t.Errorf("an unknown level: %v", err)
 	}
 	if level.Level() != slog.LevelInfo {
 		t.Errorf("a refused level changed it to %v", level.Level())

@@ -6,16 +6,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// canaryRoute identifies the samples of a canary by the values of the proxy's labels.
+// canaryRoute holds the label values under which headgate's proxy counts the requests of a canary Ingress.
 type canaryRoute struct{ host, ingress, service string }
 
-// canaries says how the samples of each canary are labeled. The proxy counts a canary under its own Ingress. ingress-nginx counts it
-// under the main one, with the label canary, and Flagger's queries rely on that.
+// canaries maps each canary to the labels that ingress-nginx would use for it. headgate counts a canary's requests under the canary's
+// own Ingress. ingress-nginx counts them under the main Ingress and adds the label "canary", which Flagger's queries rely on.
 type canaries map[canaryRoute]canaryLabels
 
 type canaryLabels struct {
 	mainIngress string
-	labels      string // canary and canary_ingress, each followed by a comma
+	labels      string // such as `canary="shop-preview-80",canary_ingress="next",`
 }
 
 func canariesOf(m *model.Model) canaries {
@@ -26,7 +26,8 @@ func canariesOf(m *model.Model) canaries {
 			for _, c := range f.List {
 				s := c.Source()
 				key := canaryRoute{string(host.Name), s.Namespace + "/" + s.Name, s.Service}
-				if _, known := all[key]; !known { // the proxy cannot tell apart the requests that one canary takes from two Ingresses
+				// If a canary belongs to several main Ingresses, use the first, because the proxy does not count them separately.
+				if _, known := all[key]; !known {
 					backend := proxymetrics.Label("canary", s.Namespace+"-"+s.Service+"-"+s.Port)
 					all[key] = canaryLabels{route.Source.Name, backend + label("canary_ingress", s.Name) + ","}
 				}

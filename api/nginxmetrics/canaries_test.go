@@ -9,8 +9,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// Flagger selects the requests of a canary with {ingress="web",canary!=""}.
+// ingress-nginx counts a canary's requests under its main Ingress, and Flagger selects them with {ingress="web",canary!=""}.
+// Here "web" is the main Ingress, and "next" is its canary.
 func TestACanaryIsCountedUnderItsMainIngress(t *testing.T) {
+	// The proxy's counters. The last six fields are the requests, the failures, the hostname, the Ingress, the Service and its port.
 	const proxy = `#route|0|0|0|0|GET/200=7||a.test|shop/web|primary|80
 #route|0|0|0|0|GET/500=2||a.test|shop/next|preview|80
 `
@@ -19,6 +21,7 @@ func TestACanaryIsCountedUnderItsMainIngress(t *testing.T) {
 		Filters: []model.Filter{canary.Filter{List: []canary.Canary{{From: [5]string{"Ingress", "shop", "next", "preview", "80"}}}}},
 	}}}}}
 	got := translate(t, proxy, admin.Status{}, served)
+	// In the output of translate, "…" stands for the controller_* labels.
 	const common = `…,host="a.test",ingress="web",kind="Ingress",method="GET",namespace="shop",port="80"`
 	for _, want := range []string{
 		`{` + common + `,service="primary",status="200"} 7`,

@@ -1,5 +1,5 @@
-// Package nginxmetrics repeats metrics under the names and labels of ingress-nginx, for dashboards and alerts that were written for
-// it. It writes the proxy's counters again during a scrape, so the proxy counts nothing more. daemon calls it.
+// Package nginxmetrics exports headgate's metrics a second time with the names and labels of ingress-nginx, so that existing
+// dashboards and alerts keep working. The daemon translates them during a scrape, which adds no work for the proxy.
 package nginxmetrics
 
 import (
@@ -18,12 +18,14 @@ const prefix = "nginx_ingress_controller_"
 // Family is a metric of ingress-nginx.
 type Family struct {
 	Name, Kind, Help string
-	// from is the metric of routes that it repeats, without headgate_proxy_. It is "" for a metric that is not about routes.
+	// source is the per-route metric of headgate that provides the values, without the prefix headgate_proxy_.
+	// It is empty for a metric that is not about routes.
 	from string
 }
 
-// Families lists what is exported. The parts of a histogram are counters of their own, because their labels differ: the error rates
-// of ingress-nginx's dashboards need the status on request_duration_seconds_count, and the proxy has no buckets for each status.
+// Families lists the exported metrics. The _bucket, _sum and _count parts of a histogram are separate counters, because their labels
+// differ. Dashboards for ingress-nginx need the label "status" on request_duration_seconds_count, but the proxy does not keep buckets
+// for each status.
 func Families() []Family {
 	return []Family{
 		{prefix + "requests", "counter", "Answered requests, by host, namespace, ingress, service, method and status.", "requests_total"},
@@ -52,7 +54,7 @@ func Families() []Family {
 // Controller has the values of the labels controller_namespace, controller_class and controller_pod.
 type Controller struct{ Namespace, Class, Pod string }
 
-// Translate writes the metrics of ingress-nginx. The report is empty if the proxy gave none.
+// Translate writes all ingress-nginx metrics. proxy is empty if the proxy did not respond to this scrape.
 func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, s admin.Status, served *model.Model) {
 	controller := proxymetrics.Label("controller_class", c.Class) +
 		label("controller_namespace", c.Namespace) + label("controller_pod", c.Pod)
@@ -75,7 +77,7 @@ func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report,
 	}
 }
 
-// label returns a label that follows another one, such as ,host="shop.test".
+// label formats a label with a leading comma, such as `,host="shop.test"`.
 func label(name, value string) string { return proxymetrics.Label(","+name, value) }
 
 type labeledRoute struct {
@@ -83,8 +85,9 @@ type labeledRoute struct {
 	labels proxymetrics.RouteLabels
 }
 
-// relabel gives routes the labels of ingress-nginx: ingress="namespace/name" becomes two labels. kind and port stay, because a sum over
-// them would seem to be reset whenever one of its series ends. Requests that matched no route are left out, as in ingress-nginx.
+// relabel gives routes the labels of ingress-nginx, in which ingress="namespace/name" is split into two labels.
+// It keeps headgate's extra labels kind and port. A counter that summed over them would seem to reset whenever one of its parts
+// disappears. Requests that matched no route are omitted, as in ingress-nginx.
 func relabel(routes []*proxymetrics.Route, controller string, canaries canaries) []labeledRoute {
 	all := make([]labeledRoute, 0, len(routes))
 	for _, route := range routes {
@@ -110,7 +113,7 @@ func relabel(routes []*proxymetrics.Route, controller string, canaries canaries)
 type exposition map[string][]sample
 
 type sample struct {
-	labels string // those after the controller's
+	labels string // the labels that follow the controller_* labels
 	value  float64
 }
 
@@ -118,7 +121,7 @@ func (e exposition) set(name string, value float64, labels ...string) {
 	e[prefix+name] = append(e[prefix+name], sample{strings.Join(labels, ""), value})
 }
 
-// connections repeats lines like headgate_proxy_connections{state="active"} 2.
+// addConnections translates the proxy's lines of the form `headgate_proxy_connections{state="active"} 2`.
 func (e exposition) connections(proxyText []byte) {
 	for line := range bytes.Lines(proxyText) {
 		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
@@ -158,7 +161,7 @@ func (e exposition) certificates(m *model.Model) {
 		host model.HostName
 		id   model.CertificateID
 	}
-	seen := map[use]bool{} // several listeners may have one host
+	seen := map[use]bool{} // a hostname can appear on several listeners
 	for _, h := range m.Hosts {
 		c := byID[h.Certificate]
 		u := use{h.Name, h.Certificate}

@@ -17,7 +17,12 @@ import (
 
 const controllerLabels = `controller_class="c",controller_namespace="n",controller_pod="p"`
 
-// translate returns the samples, without the prefix and the labels that all have. In the proxy's response, "|" stands for a tab.
+// translate converts a response of the proxy to ingress-nginx metrics, and returns the sample lines.
+// It removes the common prefix of the names, and replaces controllerLabels by "…". A route's line in the response has these fields:
+//
+//	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port
+//
+// "|" stands for a tab. Durations are the sum in milliseconds, followed by the count of each bucket.
 func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) string {
 	t.Helper()
 	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxy, "|", "\t")))
@@ -42,6 +47,7 @@ func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) strin
 	return samples.String()
 }
 
+// The first route has a hostname that tries to inject a label. The second line matched no Ingress, and must be omitted.
 func TestTranslate(t *testing.T) {
 	const proxy = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
 #route|0|0|0|0|GET/404=3||||a/b

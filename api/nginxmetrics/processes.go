@@ -9,7 +9,8 @@ import (
 // ticksPerSecond is USER_HZ, the unit of the times in /proc on all architectures that headgate is built for.
 const ticksPerSecond = 100
 
-// processes sums up the master and its children. The time of workers that have ended is included, so a reload does not reset it.
+// addProcesses adds the metrics for the number, memory and CPU time of nginx's master process and its children.
+// The CPU time includes workers that have exited, so that a reload does not reset the counter.
 func (e exposition) processes(proxy admin.Proxy) {
 	if !proxy.Reachable || proxy.MasterPID == 0 {
 		return

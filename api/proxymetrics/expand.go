@@ -7,12 +7,13 @@ import (
 	"headgate/lua"
 )
 
-// Prefix begins the name of every metric of the proxy.
+// Prefix is the start of the name of every proxy metric.
 const Prefix = "headgate_proxy_"
 
 var families = sync.OnceValue(lua.Families) //nolint:gochecknoglobals // a constant list, which is costly to read for each scrape
 
-// RouteLabels has the labels of a route in three pieces, so that a sample can insert its own labels in alphabetical order.
+// RouteLabels holds the formatted labels of a route. They are split into three pieces, so that a sample can insert the labels method,
+// reason and status between them and keep the alphabetical order.
 type RouteLabels struct {
 	BeforeMethod string // such as host="shop.test",ingress="shop/web",kind="Ingress"
 	BeforeReason string // such as ,port="80"
@@ -28,7 +29,7 @@ func (k RouteKey) Labels() RouteLabels {
 	}
 }
 
-// Expand writes the series of all routes and upstreams. It does not write r.Text.
+// Expand writes the counters of all routes and upstreams as Prometheus series. It does not write the other metrics, in r.Text.
 func (r Report) Expand(w *Writer) {
 	labels := make([]RouteLabels, len(r.Routes))
 	for i, route := range r.Routes {
@@ -36,7 +37,7 @@ func (r Report) Expand(w *Writer) {
 	}
 	for _, family := range families() {
 		w.Family(family.Name, family.Kind, family.Help)
-		if !strings.HasPrefix(family.Labels, "host,") {
+		if !strings.HasPrefix(family.Labels, "host,") { // only per-route metrics start with the label host
 			r.writeUpstreams(w, family.Name)
 			continue
 		}
@@ -52,7 +53,7 @@ func (r Report) Expand(w *Writer) {
 	}
 }
 
-// writeUpstreams writes nothing for a family that is not part of the compact lines.
+// writeUpstreams writes the samples of one per-upstream metric. For any other name, it writes nothing.
 func (r Report) writeUpstreams(w *Writer, name string) {
 	switch strings.TrimPrefix(name, Prefix) {
 	case "upstream_peers":
@@ -74,8 +75,8 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 	}
 }
 
-// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum", under any name and labels.
-// It leaves out counters and histograms that have counted nothing.
+// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". The caller chooses the
+// name and labels in the output, for example those of ingress-nginx. Counters and histograms that are still zero are omitted.
 func (r *Route) Write(w *Writer, metric, name string, l RouteLabels) {
 	switch metric {
 	case "requests_total":

@@ -8,7 +8,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// samples expands a response, in which "|" stands for a tab. It leaves out comments and the prefix of the names.
+// expandSamples expands a compact response of the proxy, and returns the sample lines without the common prefix of their names.
+// The response has these kinds of lines, in which "|" stands for a tab:
+//
+//	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
+//	#upstream|endpoints|ejected|down|panic|requests in flight|ID
+//
+// Durations are the sum in milliseconds, followed by the count of each bucket.
 func samples(t *testing.T, response string) string {
 	t.Helper()
 	report, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t")))

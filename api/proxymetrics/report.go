@@ -57,8 +57,8 @@ type namedCount struct {
 }
 
 type upstream struct {
-	label                           string // such as upstream="shop/cart/80"
-	peers, ejected, down, panicking float64
+	label                           string  // such as upstream="shop/cart/80"
+	peers, ejected, down, panicking float64 // endpoints by state; panicking is the line's field "panic"
 	inFlight                        float64
 	countsInFlight                  bool
 }
@@ -100,8 +100,8 @@ type parser struct {
 	err    error // the first error
 }
 
-// addRoute adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy has one line for
-// requests that matched no host, and one for those that matched no path of the catch-all host.
+// addRoute parses a #route line. It adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy
+// has one line for requests that matched no host, and one for requests that matched no path of the catch-all host.
 func (p *parser) addRoute(line string) {
 	var fields [11]string
 	splitInto(fields[:], line)
@@ -139,7 +139,7 @@ func (p *parser) addHistogram(h *histogram, field string) {
 	}
 }
 
-// addCounts keeps the counts sorted by name.
+// addCounts adds a field such as "GET/200=2 POST/403=1" to counts, and keeps them sorted by name.
 func (p *parser) addCounts(counts []namedCount, field string) []namedCount {
 	for word := range strings.FieldsSeq(field) {
 		name, value, _ := strings.Cut(word, "=")

@@ -9,11 +9,11 @@ import (
 // flushBytes is how much text a Writer collects before it passes it on.
 const flushBytes = 32 << 10
 
-// Writer writes samples in the text format. It ignores write errors, which only mean that the scraper has gone.
+// Writer writes samples in Prometheus's text format. It ignores write errors, which only mean that the scraper has disconnected.
 type Writer struct {
 	out     io.Writer
 	buffer  []byte
-	heading string // of the current family, until its first sample
+	heading string // the HELP and TYPE lines, held back until the family's first sample
 }
 
 // NewWriter returns a Writer. The caller must call Flush at the end.
@@ -46,7 +46,7 @@ func (w *Writer) Flush() {
 	w.buffer = w.buffer[:0]
 }
 
-// appendNumber has a faster way for whole numbers, which nearly all values are.
+// appendNumber formats a value. It has a fast path for integers, because nearly all values are integers.
 func appendNumber(text []byte, value float64) []byte {
 	if whole := int64(value); float64(whole) == value {
 		return strconv.AppendInt(text, whole, 10)

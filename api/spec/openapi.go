@@ -11,7 +11,7 @@ import (
 
 type object = map[string]any
 
-// OpenAPI returns the document of the table, in version 3.0, which most generators of clients read.
+// OpenAPI returns the OpenAPI document for the operations, as JSON. It uses version 3.0, which most client generators support.
 func OpenAPI(table []api.Operation) ([]byte, error) {
 	r := registry{}
 	paths := map[string]object{}
@@ -44,9 +44,10 @@ func OpenAPI(table []api.Operation) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// template is the path without the notation of ServeMux for values with slashes.
+// pathTemplate converts an http.ServeMux pattern to an OpenAPI path, by turning "{name...}" into "{name}".
 func template(o api.Operation) string { return strings.ReplaceAll(o.Path, "...}", "}") }
 
+// describeOperation returns the Operation Object for an endpoint. The only endpoint without a response type is the event stream.
 func (r registry) operation(o api.Operation) object {
 	answer := content("text/event-stream", &schema{Type: "string"})
 	if o.Answer != nil {

@@ -1,5 +1,6 @@
-// Package spec describes a table of operations as an OpenAPI document and as TypeScript types. Both come from the Go types, by
-// the rules of encoding/json, so neither can differ from what is sent. `make generate` writes them, and the daemon serves the first.
+// Package spec generates an OpenAPI document and TypeScript types from the API's operations. It derives both from the Go types with
+// the rules of encoding/json, so they always match what the server sends. `make generate` writes both to files, and the daemon also
+// serves the OpenAPI document.
 package spec
 
 import (
@@ -27,25 +28,25 @@ type schema struct {
 	Values     *schema            `json:"additionalProperties,omitempty"`
 	Required   []string           `json:"required,omitempty"`
 
-	order []string // of Properties, as in the struct
+	order []string // the names of Properties, in the order of the struct's fields
 }
 
 // registry holds the schemas of named structs.
 type registry map[string]*schema
 
-// of describes every value of t.
+// schemaOf returns the schema of a Go type. Pointers, slices and maps are nullable.
 func (r registry) of(t reflect.Type) *schema {
 	s := r.notNull(t)
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Map {
 		if s.Ref != "" {
-			s = &schema{AllOf: []*schema{s}}
+			s = &schema{AllOf: []*schema{s}} // OpenAPI 3.0 ignores "nullable" next to "$ref"
 		}
 		s.Nullable = true
 	}
 	return s
 }
 
-// notNull describes the values of t other than nil.
+// nonNullSchemaOf is like schemaOf, for values that are never nil. It adds a named struct to the registry, and returns a reference to it.
 func (r registry) notNull(t reflect.Type) *schema {
 	zero := reflect.Zero(t)
 	switch k := t.Kind(); {
@@ -76,19 +77,21 @@ func (r registry) notNull(t reflect.Type) *schema {
 	}
 	name := nameOf(t)
 	if _, known := r[name]; !known {
-		r[name] = nil // a type may contain itself
+		r[name] = nil // a placeholder, which ends the recursion if the type contains itself
 		r[name] = r.object(t)
 	}
 	return &schema{Ref: components + name}
 }
 
-// body describes a request, in which every field may be left out.
+// requestBodySchema returns the schema of a request body, in which every field is optional.
 func (r registry) body(t reflect.Type) *schema {
 	s := r.object(t)
 	s.Required = nil
 	return s
 }
 
+// structSchema returns the schema of a struct, including the fields of embedded structs. A field with omitempty or omitzero is
+// optional and never null. The tag nullable:"false" marks a required field that is never null.
 func (r registry) object(t reflect.Type) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	var embedded []reflect.Type
@@ -144,7 +147,7 @@ func releasedPackageName(name string) string {
 	return cmp.Or(released[name], name)
 }
 
-// nameOf gives AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
+// schemaName returns the name of a type's schema: AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
 func nameOf(t reflect.Type) string {
 	words := path.Base(t.PkgPath()) + "." + t.Name()
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {

@@ -10,7 +10,8 @@ import (
 	"headgate/api"
 )
 
-// TypeScript returns a module with an interface for each struct, and the maps Operations and Events.
+// TypeScript generates the TypeScript types of the API. The module has an interface for each Go struct, and the interfaces Operations
+// and Events, which map each operation or event ID to its types.
 func TypeScript(table []api.Operation) []byte {
 	r := registry{}
 	var operations, events strings.Builder
@@ -36,6 +37,7 @@ func TypeScript(table []api.Operation) []byte {
 	return out
 }
 
+// querySchema returns the query parameters of an operation as one object, whose properties are all optional.
 func (r registry) query(o api.Operation) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	for _, p := range o.Input.Parameters {
@@ -46,6 +48,7 @@ func (r registry) query(o api.Operation) *schema {
 	return s
 }
 
+// typeScript returns the schema as a TypeScript type. indent is the indentation of the line on which the type starts.
 func (s *schema) typeScript(indent string) string {
 	text := s.Type
 	switch {
@@ -87,7 +90,7 @@ func (s *schema) fields(indent string) string {
 	return "{\n" + b.String() + indent + "}"
 }
 
-// key quotes a name that is not an identifier.
+// propertyName returns name as a TypeScript property name, in quotes if it is not a valid identifier.
 func key(name string) string {
 	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' {
 		return strconv.Quote(name)

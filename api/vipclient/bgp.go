@@ -11,10 +11,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// BGPPath answers a GET with BGP. A POST makes the process read the key bgp again.
+// BGPPath is a path on the socket of the VIP process, which manages virtual IP addresses (VIPs) and speaks BGP.
+// GET returns a BGP status. POST makes the process reload the section "bgp" of the configuration.
 const BGPPath = "/v1/bgp"
 
-// ServiceGroupPrefix begins the names of the VIP groups that the process makes for the addresses of pools.
+// ServiceGroupPrefix is the name prefix of the VIPs that the process creates by itself, for addresses from LoadBalancer pools.
 const ServiceGroupPrefix = "services-"
 
 // BGP is what `headgate bgp status -o json` prints.
@@ -28,10 +29,11 @@ type BGP struct {
 	AddsToARP bool `json:"addsToARP,omitempty"`
 }
 
-// AskBGP is like Ask.
+// FetchBGP returns the BGP status of the VIP process. The error wraps ErrUnreachable if the process does not respond.
 func AskBGP(ctx context.Context, p Paths) (BGP, error) { return get[BGP](ctx, p, BGPPath) }
 
-// UnappliedBGP says what the process lacks of the key bgp, and which command applies that. Both are empty if it lacks nothing.
+// UnappliedBGP compares the running VIP process with the BGP settings in c. It returns a description of the first setting that is not
+// in effect, and the command that applies it. Both results are empty if everything is in effect.
 func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 	const restart = "systemctl restart headgate-vip"
 	plan := c.Peering()
@@ -46,7 +48,7 @@ func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 		delete(running, g.Name)
 	}
 	for _, v := range s.VIPs {
-		// An empty plan proves nothing: the caller may have named only the runtime folder of the process, and not its file.
+		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.
 		if !plan.Empty() && running[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}

@@ -1,5 +1,5 @@
-// Package vipclient is the client of the VIP process: the paths of its socket and files, the types of its answers, and the calls.
-// daemon/vipd is the server.
+// Package vipclient is the client of the VIP process (headgate-vip), which manages a host's virtual IP addresses (VIPs).
+// It defines the paths of that process's socket and files, its request and response types, and the calls. daemon/vipd is the server.
 package vipclient
 
 import (
@@ -15,31 +15,31 @@ import (
 	"headgate/internal/socket"
 )
 
-// MoveTimeout is how long a move, a release or a drain is waited for.
+// MoveTimeout is how long the VIP process waits for VIPs to reach another host after a move, release or drain command.
 const MoveTimeout = 10 * time.Second
 
-// Order is the body of a command.
+// Order holds the arguments of a command: the VIP that it concerns, and the host to which a move sends it.
 type Order struct {
 	VIP  string `json:"vip,omitempty"`
 	Host string `json:"host,omitempty"`
 }
 
-// Done is the answer to a command: what happened, or why it did not.
+// Done is the response to a command. It has a Message on success, and an Error on failure.
 type Done struct {
 	Message string `json:"message,omitempty"`
 	Error   string `json:"error,omitempty"`
 }
 
-// ErrUnreachable reports that no VIP process answers on the socket.
+// ErrUnreachable means that no VIP process responds on the socket.
 var ErrUnreachable = errors.New("no VIP process answers")
 
-// ErrRefused reports that the process answered, and did not do what it was asked for.
+// ErrRefused means that the VIP process responded with an error.
 var ErrRefused = errors.New("not done")
 
-// maxAnswerBytes bounds what is read of an answer.
 const maxAnswerBytes = 16 << 20
 
-// Ask gets the status of the process. The error wraps ErrUnreachable when there is none, or when the caller may not ask it.
+// FetchStatus returns the status of the VIP process.
+// The error wraps ErrUnreachable if the process is not running, or if the caller may not open its socket.
 func Ask(ctx context.Context, p Paths) (Status, error) { return get[Status](ctx, p, "/v1/status") }
 
 func get[T any](ctx context.Context, p Paths, path string) (T, error) {
@@ -57,8 +57,8 @@ func get[T any](ctx context.Context, p Paths, path string) (T, error) {
 	return s, nil
 }
 
-// Command gives an order ("move", "release", "drain", "undrain", "start-over") and returns what happened. The error wraps ErrUnreachable,
-// or ErrRefused with what the process says.
+// Command sends the command "move", "release", "drain", "undrain" or "start-over", and returns the process's message.
+// The error wraps ErrUnreachable, or ErrRefused together with the process's reason.
 func Command(ctx context.Context, p Paths, name string, o Order) (string, error) {
 	body, err := json.Marshal(o)
 	if err != nil {
@@ -87,15 +87,16 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	return done.Message, nil
 }
 
-// timeForHooks is how much longer a drain may take with vip.hook: it waits for the hook, and may then move the VIPs back.
+// extraDrainTimeout returns the additional time that a drain needs if vip.hook is set. That script moves a cloud's floating IP.
+// The drain waits for the script, and moves the VIPs back if it fails.
 func timeForHooks(ctx context.Context, p Paths) time.Duration {
-	if s, err := Ask(ctx, p); err == nil && s.Hook != nil { // the command itself reports a process that does not respond
+	if s, err := Ask(ctx, p); err == nil && s.Hook != nil { // Ignore an error here, because the drain request will report it.
 		return s.Hook.timeout() + MoveTimeout
 	}
 	return 0
 }
 
-// callTimeout leaves the process time to report that a move has failed.
+// callTimeout is longer than MoveTimeout, so that the process has time to report a failed move.
 const callTimeout = MoveTimeout + 5*time.Second
 
 func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {

@@ -11,14 +11,15 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Diagnose fills in Conditions and Degraded from the other fields. extra holds the conditions that no field shows.
+// Diagnose fills in Conditions and Degraded from the other fields of the VIP process's status. A condition is a fault with a code and
+// a message, such as a virtual IP address (VIP) that no host holds. extra lists conditions that cannot be derived from the fields.
 func (s *Status) Diagnose(extra ...health.Condition) {
 	s.Conditions = append(s.deriveConditions(), extra...)
 	s.Degraded = s.Conditions.Messages()
 }
 
-// AllConditions returns the conditions of the VIP process. A process of release 0.4 or older sends only sentences. Its conditions are then
-// derived from the other fields, and each remaining sentence gets the code Unknown.
+// AllConditions returns the conditions of the VIP process. A process of release 0.4 or older sends only messages, without codes.
+// Its conditions are then derived from the other fields, and each remaining message gets the code Unknown.
 func (s Status) AllConditions() health.List {
 	if len(s.Conditions) > 0 {
 		return s.Conditions
@@ -44,14 +45,14 @@ func (s Status) deriveConditions() (list health.List) {
 	return list
 }
 
-// ownConditions describes this host and its VIPs.
+// ownConditions returns the faults of this host and of its VIPs.
 func (s Status) ownConditions() (list health.List) {
 	if s.Gossip != nil && s.Gossip.Clash != "" {
 		list.Add(health.HostNameClash, "%s", s.Gossip.Clash)
 	}
 	for _, v := range s.VIPs {
 		if c, found := s.vipCondition(v); found {
-			if v.Released && v.Owner != "" { // the administrator wants it so
+			if v.Released && v.Owner != "" { // no fault: the administrator released it, and another host has it
 				c = health.New(health.VIPReleased, "%s", c.Message)
 			}
 			list = append(list, c.About(v.Name))
@@ -76,10 +77,10 @@ func (s Status) ownConditions() (list health.List) {
 	return list
 }
 
-// vipCondition says why a VIP has no owner, or why this host could not own it. It returns false if neither is the case.
+// vipCondition explains why no host holds a VIP, or why this host could not take it. It returns false if neither is the case.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	switch {
-	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // reported with the services
+	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // the conditions of the Services already report this
 	case v.Owner == "" && v.Occupant != "":
 		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.occupant(v.Occupant)), true
 	case v.Unrouted:
@@ -94,6 +95,7 @@ func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	return health.Condition{}, false
 }
 
+// memberConditions returns the faults of the other hosts in the group.
 func (s Status) memberConditions() (list health.List) {
 	for _, m := range s.Members {
 		var c health.Condition
@@ -121,8 +123,8 @@ func (s Status) memberConditions() (list health.List) {
 	return list
 }
 
-// WhyDown describes a member that is not alive. The member's Reason dates from the moment of the loss: "quiet for 151ms" does not say
-// how long the member has been away.
+// WhyDown explains why another host counts as down. It adds the time of the loss, because m.Reason is from that moment: a reason such
+// as "quiet for 151ms" does not show how long the host has been down.
 func WhyDown(m speaker.MemberStatus) string {
 	text := "it has sent no heartbeat"
 	if !m.Since.IsZero() {
@@ -164,7 +166,7 @@ func (s Status) linkConditions() (list health.List) {
 	return list
 }
 
-// conditions gives each problem the code of the most specific list that contains it.
+// conditions returns the faults in the forwarding of TCP and UDP Services.
 func (s *Services) conditions() (list health.List) {
 	if len(s.Conditions) > 0 {
 		return s.Conditions

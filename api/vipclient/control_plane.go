@@ -11,12 +11,14 @@ import (
 	"headgate/internal/health"
 )
 
-// CredentialsPath is where the VIP process receives ClusterCredentials. Nobody can read them back.
+// CredentialsPath is the URL path at which the VIP process (headgate-vip) receives ClusterCredentials. They cannot be read back.
 const CredentialsPath = "/v1/control-plane/credentials"
 
-// ClusterCredentials let the VIP process ask /readyz of API servers that refuse anonymous requests. The zero value means none.
+// ClusterCredentials authenticate the health checks with which the VIP process load-balances Kubernetes API servers.
+// They are needed if the servers refuse anonymous requests for /readyz. The zero value means no credentials.
 type ClusterCredentials struct {
-	// CA and ServerName must verify a server before it gets the token or the client certificate. CA, Certificate and Key are PEM.
+	// The token and the client certificate are sent only to a server that is verified with CA and ServerName.
+	// CA, Certificate and Key are in PEM format.
 	CA          string `json:"ca"`
 	ServerName  string `json:"serverName"`
 	Token       string `json:"token"`

@@ -7,22 +7,24 @@ import (
 	"headgate/group/gossip"
 )
 
-// MessagePath is where Group.Ask posts.
+// MessagePath is the URL path at which the local VIP process (headgate-vip) accepts a request for another host's daemon.
 const MessagePath = "/v1/message"
 
-// Message is the body of a request to MessagePath.
+// Message is the body of a request to MessagePath. Host is the recipient, and Text is the payload.
 type Message struct {
 	Host  string       `json:"host"`
 	Topic gossip.Topic `json:"topic"`
 	Text  []byte       `json:"text"`
 }
 
-// Group implements group.Channel through the VIP process.
+// Group lets the daemon send requests on one topic to the daemons of the other edge hosts. It implements group.Channel.
+// The requests go through the local VIP process, which has the connections to those hosts.
 type Group struct {
 	Paths
 	Topic gossip.Topic
 }
 
+// Members returns the names of the other hosts.
 func (g Group) Members(ctx context.Context) (others []string, err error) {
 	status, err := gossip.Ask(ctx, g.Socket)
 	if err != nil {
@@ -38,6 +40,7 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 
 func (g Group) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
 	a, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
+	// Errors cross the socket as text, so restore this sentinel error for errors.Is.
 	if a.Error == gossip.ErrOlderRelease.Error() {
 		err = gossip.ErrOlderRelease
 	}
