@@ -7,6 +7,9 @@ import (
 	"headgate/gateway/reach"
 )
 
+// A companion is a NodePort Service that headgate creates for a Service whose pods it cannot reach directly. When the feature is
+// turned off, all companions are removed. The administrator must get a warning if the Service shop/web in cluster green depends on its
+// companion.
 func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	keeper := clusterKeeper{services: shopWith(greenPod).Services}
 	backend := &reach.Backend{Terms: reach.Terms{Service: keeper.services[0].Key, Cluster: "green", Companion: true}}

@@ -15,6 +15,9 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A Kubernetes cluster is drained when no gateway host has traffic to it any more. In each case, one of two hosts reports some
+// activity. The key is the expected reason, or "" if the cluster is drained. Times are in seconds, and sticky sessions count for a
+// minute.
 func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 	for want, host := range map[string]HostDrain{
 		"":                                 {LastRequest: new(4.0), LastSession: new(61.0)},
@@ -34,6 +37,8 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 	}
 }
 
+// Waiting for a cluster to drain is pointless while it still gets new traffic. The home cluster, which defines the routes, also keeps
+// the traffic of Services that only it serves. The key is a part of the expected reason, or "" for none.
 func TestClustersThatNeverDrain(t *testing.T) {
 	login := &reach.Backend{Terms: reach.Terms{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
 	r := &compose.Result{Model: &model.Model{}, Backends: sorted.Of(login)}
@@ -49,10 +54,12 @@ func TestClustersThatNeverDrain(t *testing.T) {
 	}
 }
 
+// The kernel forwards one connection to each of three addresses. Two belong to cluster blue, including a terminating pod. The third
+// address exists in both clusters, but the gateway uses it for green, so it must not count for blue.
 func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	ready := netip.MustParseAddrPort("10.0.0.1:80")
 	terminating := netip.MustParseAddrPort("10.0.0.2:80")
-	ofGreen := netip.MustParseAddrPort("10.0.0.3:80") // a pod of blue has the same address
+	ofGreen := netip.MustParseAddrPort("10.0.0.3:80")
 	slice := &snapshot.EndpointSlice{Ports: []snapshot.EndpointPort{{Number: 80}}}
 	var f forward.Figures
 	for _, pod := range []netip.AddrPort{ready, terminating, ofGreen} {
@@ -75,6 +82,7 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	if h.KernelConnections != 2 || strings.Join(h.KernelServices, ", ") != "shop/db (tcp)" || err != nil {
 		t.Errorf("blue has %+v (%v), want 2 connections of shop/db", h, err)
 	}
+	// An older release reports only a total, without addresses. That must be an error, and not look like zero connections.
 	figures[forward.KeyOf(stream)] = forward.Figures{Active: 3}
 	if err := h.countKernelFlows(served, figures, addresses); err == nil {
 		t.Error("the connections of an older VIP process count as drained")

@@ -21,7 +21,10 @@ import (
 	"headgate/internal/retry"
 )
 
-// shopWith returns a cluster with an Ingress for shop/web, and the given endpoints.
+// These tests run two gateway hosts, a and b, in front of two Kubernetes clusters. Cluster blue is the home, which defines the routes, and
+// starts with all traffic. A "shift" moves a share of the traffic to green. The shares are kept in a record that the hosts replicate.
+
+// shopWith returns the objects of a cluster with an Ingress for the Service shop/web, which has the given endpoints.
 func shopWith(endpoints string) *snapshot.Snapshot {
 	w := composetest.NewWorld()
 	w.Spec("IngressClass edge", "controller: headgate.io/ingress")
@@ -37,12 +40,13 @@ const (
 	greenPod = "{addresses: [10.2.0.1]}"
 )
 
-// edgeHost is a Manager whose API servers are down, so it serves the stored copy of green. It plays the loop and the channel.
+// edgeHost is a Manager without API servers, which reads green's endpoints from its cache file. It also stands in for the daemon's
+// build loop, and for the channel to its partner.
 type edgeHost struct {
 	*Manager
 	config  config.Config
 	partner *edgeHost
-	// older makes the host answer as release 0.3 does.
+	// older makes the host respond like release 0.3, which does not support several clusters.
 	older bool
 }
 
@@ -60,6 +64,7 @@ func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
 	return h
 }
 
+// boot starts or restarts the Manager, together with a goroutine that rebuilds the configuration after each change.
 func (h *edgeHost) boot(t *testing.T, name string) {
 	t.Helper()
 	current := func() *config.Config { return &h.config }
@@ -151,7 +156,7 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 
 func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 	for _, c := range []struct {
-		here, there string
+		here, there string // green's endpoints as seen by each host
 		older       bool
 		want        string
 	}{
@@ -179,6 +184,8 @@ func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 	}
 }
 
+// If green is removed and added again on one host, the partner restores its share. If that happens on both hosts, green counts as a
+// new cluster, and gets no traffic.
 func TestARebuiltClusterInheritsNoTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
@@ -234,6 +241,7 @@ func TestADamagedRecordIsAProblemUntilItIsReplaced(t *testing.T) {
 	})
 }
 
+// Green has all traffic but no endpoints, so the standby blue still serves the Service and must not count as drained.
 func TestAStandbyThatServesAloneHasNotDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newEdgeHost(t, "a", "")
@@ -246,6 +254,8 @@ func TestAStandbyThatServesAloneHasNotDrained(t *testing.T) {
 	})
 }
 
+// While host b is down, host a moves all traffic and the home to green, and then drops the list of clusters from its configuration.
+// When b returns with the old configuration, it must learn that blue is no longer in use.
 func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
@@ -265,7 +275,7 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 			t.Errorf("the host returns to blue: %+v", r)
 		}
 
-		a.configure(&a.config) // the next move starts from the file
+		a.configure(&a.config) // adding the clusters again starts a new migration with the configured weights
 		a.expectGreen(t, 0)
 	})
 }

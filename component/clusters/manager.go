@@ -22,7 +22,12 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// Manager keeps the clusters of one host. It is safe for concurrent use.
+// Manager watches the Kubernetes clusters behind this gateway host, and tracks their shares of the traffic. It is safe for concurrent
+// use. Its comments use these terms:
+//
+//   - The home is the cluster that defines the routes. The other clusters only add endpoints.
+//   - A member is the watcher of one cluster.
+//   - The record holds the shares and the home as set by commands. It is replicated among the gateway hosts of a group.
 type Manager struct {
 	*layers.Notifier
 	host    *component.Host
@@ -36,9 +41,9 @@ type Manager struct {
 	membersChanged chan struct{} // capacity 1: wakes run
 	groupDue       chan struct{} // capacity 1: wakes followGroup
 
-	starting  atomic.Bool                    // see awaitFirstReading
-	served    atomic.Pointer[component.Sync] // the last successful sync run; nil without clusters
-	homeInUse atomic.Pointer[string]         // the cluster whose routes the loop has read last
+	starting  atomic.Bool                    // the first build waits until the clusters have been read
+	served    atomic.Pointer[component.Sync] // the configuration that the proxy runs; nil without clusters
+	homeInUse atomic.Pointer[string]         // the cluster from which the daemon last read the routes
 }
 
 // state is never modified once it is published.
@@ -47,7 +52,7 @@ type state struct {
 	testNetworks []netip.Prefix
 	members      map[string]*member
 	record       Record
-	// setAside is true if a damaged record was found. It matters until there is a numbered record again.
+	// recordWasDamaged is set if the record's file was corrupt. The status reports that until a command or another host provides a record.
 	setAside bool
 }
 
@@ -65,6 +70,7 @@ func (m *Manager) start(context.Context) error {
 	if err != nil {
 		m.log.Error("the stored shares and home are damaged: the configuration file applies, unless another host has them", "err", err)
 	}
+	// statefile.Load renames a corrupt file. If such a renamed file exists, an earlier start has found the damage.
 	_, missing := os.Stat(statefile.Aside(recordFile(m.host.Config.StateDir)))
 	before := &state{record: stored.Record, setAside: err != nil || missing == nil}
 	for _, name := range stored.Configured {
@@ -76,8 +82,8 @@ func (m *Manager) start(context.Context) error {
 	return nil
 }
 
-// CheckReload refuses to remove a cluster to which a shift still sends traffic. The other hosts would keep that share, and a new cluster
-// of the same name would inherit it.
+// CheckReload rejects a configuration that removes a cluster to which a command has shifted traffic. Otherwise the other hosts would
+// keep that share, and a new cluster of the same name would inherit it.
 func (m *Manager) CheckReload(file string, next config.Config) error {
 	s := m.state.Load()
 	if s.record.Shifted.IsZero() {
@@ -108,13 +114,13 @@ func (m *Manager) configure(c *config.Config) {
 	wakeup.Send(m.groupDue)
 }
 
-// membersFor keeps the members whose settings have not changed.
+// membersFor returns a member for each configured cluster. It reuses the members whose settings have not changed.
 func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[string]*member {
 	members := map[string]*member{}
 	for _, cluster := range c.Clusters {
 		previous := before[cluster.Name]
 		switch {
-		case cluster.Kubeconfig == "": // a folder
+		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
 		case previous != nil && previous.identity == identityOf(c, cluster):
 			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
 			previous.source.ConfirmKubeconfig()
@@ -184,7 +190,7 @@ func (m *Manager) runMember(ctx context.Context, one *member, running *sync.Wait
 	running.Go(func() {
 		defer close(ended)
 		one.run(ctx, func() {
-			if m.Home() != one.name { // the daemon's own source announces the changes of the home
+			if m.Home() != one.name { // the daemon has its own watch on the home, which triggers builds
 				m.Notify()
 			}
 		})
@@ -195,6 +201,7 @@ func (m *Manager) runMember(ctx context.Context, one *member, running *sync.Wait
 	}
 }
 
+// removeCachesExcept deletes the cached endpoints of clusters that are no longer configured.
 func (m *Manager) removeCopiesExcept(members map[string]*member) {
 	stateDir := m.host.Config.StateDir
 	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the folder is usually missing
@@ -211,7 +218,7 @@ func (m *Manager) removeCopiesExcept(members map[string]*member) {
 // Record returns this host's copy of the group's record. Do not modify it.
 func (m *Manager) Record() Record { return m.state.Load().record }
 
-// Client returns nil for a cluster that is unknown, or has not been read yet.
+// Client returns the Kubernetes client of a cluster, or nil if the cluster is unknown or not connected yet.
 func (m *Manager) Client(name string) kubernetes.Interface {
 	if one := m.state.Load().members[name]; one != nil {
 		return one.source.Client()
@@ -219,7 +226,7 @@ func (m *Manager) Client(name string) kubernetes.Interface {
 	return nil
 }
 
-// APIServers adds the addresses of all clusters' API servers to those of the home, sorted. None of them may be a backend.
+// APIServers returns the sorted addresses of the API servers of all clusters, including homeServers. Routes must not target them.
 func (m *Manager) APIServers(ofHome []netip.Addr) []netip.Addr {
 	all := slices.Clone(ofHome)
 	for _, one := range m.state.Load().members {
@@ -229,7 +236,8 @@ func (m *Manager) APIServers(ofHome []netip.Addr) []netip.Addr {
 	return slices.Compact(all)
 }
 
-// Accept releases what the loss guards of all clusters hold back. It returns one of their reports, or the zero value.
+// Accept confirms mass deletions in all clusters. A cluster's loss guard holds such deletions back, because they may come from a
+// faulty API server. Accept returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
 	for _, one := range m.state.Load().members {
 		if report := one.guard.Accept(); !report.Since.IsZero() {

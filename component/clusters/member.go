@@ -25,11 +25,14 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// saveInterval bounds how often the copy of a busy cluster is written.
+// saveInterval is the minimum time between two writes of a cluster's endpoints to disk.
 const saveInterval = 10 * time.Second
 
-// member watches the endpoints of one cluster. It shares no connection, lock or file with other members, so its failure affects no other.
-// The home has a member, too, which is ready at the moment when another cluster becomes the home.
+// member watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no connection,
+// lock or file with other members, so one failing cluster does not affect the others.
+//
+// The daemon itself watches the home cluster, which defines the routes. The home still has a member, so that its endpoints are
+// available at once when another cluster becomes the home.
 type member struct {
 	name       string
 	kubeconfig string
@@ -37,21 +40,21 @@ type member struct {
 	folder     string
 	log        *slog.Logger
 	source     *kubewatch.Source
-	guard      *lossguard.Guard
+	guard      *lossguard.Guard // holds back mass deletions that may come from a faulty API server
 
 	endpoints atomic.Pointer[endpoints] // never nil
-	unsaved   chan struct{}             // capacity 1: endpoints has changed
+	unsaved   chan struct{}             // signals that endpoints must be written to disk
 	saveError atomic.Pointer[error]
 }
 
-// endpoints is what is known of a cluster, and the content of its stored copy.
+// endpoints holds the last known objects of a cluster. It is also the format of the cache file.
 type endpoints struct {
 	Read       time.Time          `json:"read"` // zero if the cluster was never read
 	Objects    *snapshot.Snapshot `json:"objects"`
 	APIServers []netip.Addr       `json:"apiServers,omitempty"`
-	// Server is the result of digestOfServer for the URL in the kubeconfig.
+	// Server is a hash of the API server's URL in the kubeconfig.
 	Server string `json:"server,omitempty"`
-	// live is false for a stored copy.
+	// live is true if the objects come from the current watch, and false if they were cached or inherited.
 	live bool
 }
 
@@ -72,12 +75,12 @@ func WatchedNamespaces(c *config.Config, cluster config.Cluster) []string {
 	return cluster.Namespaces
 }
 
-// identityOf changes if a cluster needs a new watch.
+// identityOf combines the settings whose change requires a new watch.
 func identityOf(c *config.Config, cluster config.Cluster) string {
 	return cluster.Kubeconfig + " " + strings.Join(WatchedNamespaces(c, cluster), ",")
 }
 
-// newMember starts with the endpoints of the member that it replaces. If previous is nil, it starts with the stored copy.
+// newMember creates a member. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
 func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *member) (*member, error) {
 	next := &member{
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, identity: identityOf(c, cluster),
@@ -207,7 +210,7 @@ func (m *member) reading() bool {
 	return !m.endpoints.Load().live && m.health().Error == "" && !m.guard.Condition().Withheld
 }
 
-// problems lists what is wrong besides the connection.
+// problems lists the cluster's problems, except connection errors, which health reports.
 func (m *member) problems() []string {
 	var problems []string
 	if held := m.guard.Condition().Report; !held.Since.IsZero() {

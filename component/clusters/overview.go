@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Overview describes the clusters, and asks the other hosts of the group whether they serve the same shares.
+// Overview describes the Kubernetes clusters behind the gateway, for `headgate clusters`. It also asks the other gateway hosts of the
+// group whether they give each cluster the same share of the traffic.
 func (m *Manager) Overview(ctx context.Context) Overview {
 	var o Overview
 	if len(m.state.Load().clusters) > 0 {
@@ -32,7 +33,7 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 	return partners
 }
 
-// Details describes the clusters without asking another host. It looks at every served Service.
+// Details describes the clusters without asking other hosts. It checks every routed Service, so it is slower than summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
 	run := m.served.Load()
@@ -73,6 +74,7 @@ func (m *Manager) summaries() []Details {
 	return all
 }
 
+// stateOf returns the share, the connection health and the problems of one cluster.
 func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
 	if out.InUse {
@@ -90,7 +92,7 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	if known := one.endpoints.Load(); !known.live {
 		out.StoredAt = known.Read
 	}
-	if c.Home { // the rest of the status covers it
+	if c.Home { // the home is the daemon's main cluster, whose problems appear elsewhere in the status
 		return out
 	}
 	out.Problems = append(out.Problems, one.problems()...)
@@ -103,7 +105,8 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	return out
 }
 
-// problemsOfRecord lists the reasons why this host may not divide the traffic as its group does. They apply to each cluster in use.
+// problemsOfRecord lists the reasons why this host may divide the traffic differently from its group. The record is the replicated
+// state that holds the shares. Its problems are shown on each cluster that is in use.
 func (s *state) problemsOfRecord(saveError error) []string {
 	var problems []string
 	if saveError != nil {
@@ -113,7 +116,8 @@ func (s *state) problemsOfRecord(saveError error) []string {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	if s.record.isFinished(len(s.clusters)) { // the remaining cluster may have been renamed since
+	// after a finished migration, the record may name a cluster that has since been renamed
+	if s.record.isFinished(len(s.clusters)) {
 		return problems
 	}
 	for _, name := range s.record.missingFrom(s.clusters) {

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 )
 
+// A gateway host is configured with the Kubernetes clusters blue and green. From another host, it receives a record of traffic shares
+// that also mentions the cluster red. It must report a problem if red gets traffic or is the home, which defines the routes.
 func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 	for name, c := range map[string]struct {
 		record   Record
@@ -18,7 +20,7 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			late := newEdgeHost(t, "late", greenPod)
-			c.record.Number = 1
+			c.record.Number = 1 // makes the record newer than the host's own
 			late.adopt(c.record)
 			problems := strings.Join(late.states()[0].Problems, "\n")
 			if strings.Contains(problems, "the group uses cluster red") != c.reported {

@@ -12,8 +12,9 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Record holds what commands have changed about the clusters. It overrides the configuration file. Every host of a group stores it, and
-// the one with the highest number wins.
+// Record holds the run-time settings of the Kubernetes clusters behind the gateway: their shares of the traffic, which a "shift"
+// changes, and which cluster is the home that defines the routes. It overrides the configuration file. Every gateway host of a group
+// stores a copy, and the copy with the highest Number wins.
 type Record struct {
 	Number uint64 `json:"number"`
 	// Author is the host that made the last change.
@@ -21,12 +22,13 @@ type Record struct {
 	// Forgotten counts the clusters that this host has dropped from its copy, because they were removed from its configuration.
 	Forgotten int `json:"forgotten,omitempty"`
 
-	// Order lists the clusters in the order in which they joined. An earlier cluster keeps its pod network if a later one overlaps it.
+	// Order lists the clusters in the order in which they were added. If two pod networks overlap, the gateway routes to the pods of the
+	// earlier cluster.
 	Order []string `json:"order,omitempty"`
 	// Home is empty unless a command has changed the home.
 	Home string `json:"home,omitempty"`
 
-	Shifted         time.Time         `json:"shifted,omitzero"`
+	Shifted         time.Time         `json:"shifted,omitzero"` // the time of the last shift; zero if the configured weights apply
 	Shares          Shares            `json:"shares,omitempty"`
 	NamespaceShares map[string]Shares `json:"namespaceShares,omitempty"`
 }
@@ -37,7 +39,7 @@ type Shares map[string]snapshot.Share
 // storedRecord is the content of the file.
 type storedRecord struct {
 	Record Record `json:"record"`
-	// Configured are the clusters that this host's configuration had last, so that it notices a removal across a restart.
+	// Configured lists the clusters in this host's last configuration, so that a removal is noticed even across a restart.
 	Configured []string `json:"configured,omitempty"`
 }
 
@@ -77,13 +79,14 @@ func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Number, own.Number), cmp.Compare(r.Author, own.Author)); order != 0 {
 		return order > 0
 	}
-	// A cluster that was removed from this host only, and added again, gets its share back from a host that kept it.
+	// The versions are equal. If a cluster was removed and added again on this host only, restore its share from a host that kept it.
 	unknown := func(name string) bool { return !isListed(clusters, name) }
 	return r.Number > 0 && r.Forgotten < own.Forgotten && !slices.ContainsFunc(r.Order, unknown)
 }
 
-// follow adapts the record to a changed list of clusters. The home stays in the record even if the list is gone, because a host that was
-// down still has the old list, and must learn where the traffic went.
+// applyConfigChange adapts the record to a changed list of clusters. Adding a second cluster after a finished migration starts afresh.
+// If the whole list is removed, the home stays in the record, because a host that was down still has the old list and must learn which
+// cluster is the home now.
 func (r *Record) follow(before, next []config.Cluster) {
 	if len(next) > 1 && r.isFinished(len(before)) {
 		*r = Record{Number: r.Number, Author: r.Author, Forgotten: r.Forgotten}
@@ -96,7 +99,8 @@ func (r *Record) follow(before, next []config.Cluster) {
 	}
 }
 
-// isFinished reports whether the record belongs to a move that has ended, on a host that lists so many clusters.
+// isMigrationFinished reports whether the record is left over from a completed migration: a cluster has been removed, and fewer than
+// two are configured.
 func (r Record) isFinished(clusters int) bool { return r.Forgotten > 0 && clusters < 2 }
 
 // forget drops a removed cluster, so that a new cluster of the same name does not inherit its traffic.
@@ -112,7 +116,7 @@ func (r *Record) forget(name string) {
 	}
 }
 
-// welcome adds new clusters to the order. Of several that are new at once, the home is the first.
+// addNewClusters appends unknown clusters to Order. If several are new, the home comes first.
 func (r *Record) welcome(clusters []config.Cluster) {
 	for _, home := range []bool{true, false} {
 		for _, c := range clusters {
@@ -159,8 +163,9 @@ func (r Record) withShare() []string {
 	return slices.Compact(names)
 }
 
-// sharesIn returns the shares that apply to a namespace, or the common ones for "". A shift is ignored if it gives no configured cluster
-// a weight. A cluster that was added after a shift has no weight.
+// sharesIn returns the shares for a namespace, or the default shares for "". It starts with the configured weights, and applies the
+// general shift and then the namespace's shift. A shift that gives no configured cluster a weight is ignored. A cluster that was added
+// after a shift gets no weight.
 func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	shares := Shares{}
 	for _, c := range clusters {
@@ -181,7 +186,7 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	return shares
 }
 
-// settings returns the configured clusters as a snapshot has them, without their objects.
+// settings combines the configured clusters with the record, sorted by Order. The field Objects of the results is not set.
 func (r Record) settings(clusters []config.Cluster, home string) []*snapshot.Cluster {
 	common := r.sharesIn("", clusters)
 	all := make([]*snapshot.Cluster, len(clusters))

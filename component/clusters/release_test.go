@@ -7,11 +7,14 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// During a rolling upgrade, gateway hosts with different releases exchange messages about the clusters' traffic shares and about
+// draining. The samples that were recorded from release 0.4 must still decode.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, "testdata/0.4/"+string(recordTopic)+".txt")
 	samples.DecodeExchanges[group.Message[string], group.Message[HostDrain]](t, "testdata/0.4/"+string(drainTopic)+".txt")
 }
 
+// After an upgrade, the files of release 0.4 must still be readable: the record of traffic shares, and each cluster's cached endpoints.
 func TestFilesOfRelease04(t *testing.T) {
 	const stateDir = "../../test/e2e/upgrade/testdata/0.4/cluster-state"
 	samples.Decode[storedRecord](t, samples.File(t, recordFile(stateDir)))

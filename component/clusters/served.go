@@ -1,6 +1,7 @@
 package clusters
 
-// This file describes the clusters for component/servedstate, which compares this host with its partners.
+// This file provides data for component/servedstate, which checks whether all gateway hosts of a group serve the same state. With
+// several Kubernetes clusters, that state includes the clusters besides the home (which defines the routes), and their traffic shares.
 
 import (
 	"slices"
@@ -11,15 +12,15 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// Other is a cluster besides the home that has a share of the traffic, or is a standby.
+// SecondaryCluster is a cluster other than the home that has a share of the traffic or is a standby.
 type Other struct {
 	Name  string
 	Watch *kubewatch.Source
-	// Failing is set while it cannot be read, and Holding while its loss guard holds endpoints back.
+	// Failing is set while the cluster cannot be read. Holding is set while a suspicious mass deletion of its endpoints is held back.
 	Failing, Holding bool
 }
 
-// OthersInUse returns such clusters of the last sync run, sorted by name.
+// SecondariesInUse returns the secondary clusters in the configuration that the proxy runs, sorted by name.
 func (m *Manager) OthersInUse() (others []Other) {
 	run := m.served.Load()
 	if run == nil {
@@ -35,18 +36,18 @@ func (m *Manager) OthersInUse() (others []Other) {
 	return others
 }
 
-// Division says how a sync run has divided the traffic.
+// Division describes how this host divides the traffic among the clusters.
 type Division struct {
-	// Shares is equal for hosts that divide the traffic alike. It is "" if the home gets all of it.
+	// Shares is a fingerprint of the shares, for comparison between hosts. It is "" if the home gets all traffic.
 	Shares string
-	// Shift is the number of the group's record, or 0 if the host does not serve what the record says.
+	// Shift is the version of the group's replicated shares. It is 0 if this host does not apply them in full.
 	Shift uint64
-	// ChosenHome is the name of the home, if a command has chosen it. ChangingHome is set while another one is still served.
+	// ChosenHome is the home that a command has chosen, once this host serves it. Until then, it is "" and ChangingHome is set.
 	ChosenHome   string
 	ChangingHome bool
 }
 
-// Division describes a sync run, which may be nil.
+// Division describes the traffic shares in a configuration that the proxy has accepted. run may be nil.
 func (m *Manager) Division(run *component.Sync) (d Division) {
 	if run == nil {
 		return d

@@ -20,9 +20,11 @@ import (
 	"headgate/group"
 )
 
+// allTraffic is 100, because a shift uses percentages as weights.
 const allTraffic = config.MaxClusterWeight
 
-// Shift changes the shares on all hosts of the group.
+// Shift changes the Kubernetes clusters' shares of the traffic on all gateway hosts of the group. Unless it is forced, it first checks
+// on every host that no Service would lose all its endpoints.
 func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 	err := m.Update(ctx, func(r *Record) error {
 		if err := shift.applyTo(r, m.state.Load().clusters); err != nil {
@@ -42,6 +44,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 	return m.Overview(ctx), nil
 }
 
+// applyTo writes the new shares into the replicated record. A shift of all traffic also ends the shifts of single namespaces.
 func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	if err := s.check(r.settings(clusters, r.HomeAmong(clusters))); err != nil {
 		return err
@@ -100,8 +103,8 @@ func (s Shift) check(clusters []*snapshot.Cluster) error {
 	return nil
 }
 
-// divide gives the named clusters their shares, and the rest to the other clusters that have a weight now. A cluster without a weight
-// never gets traffic unless it is named, because it may be half built.
+// divide gives the named clusters their shares, and splits the rest among the other clusters in proportion to their current weights. A
+// cluster without a weight gets no traffic unless it is named, because it may not be fully set up yet.
 func (s Shift) divide(before Shares) (Shares, error) {
 	shares := maps.Clone(before)
 	rest := allTraffic
@@ -129,10 +132,10 @@ func (s Shift) divide(before Shares) (Shares, error) {
 		return nil, fmt.Errorf("the remaining %d%% cannot be divided among %s: leave 1%% for each, or write %s=0",
 			rest, strings.Join(others, ", "), others[0])
 	}
-	for i, name := range others { // the last one also gets what rounding has left
+	for i, name := range others { // the last cluster also gets the rounding remainder
 		part := rest * int(before[name].Weight) / weightOfOthers
 		if later := len(others) - 1 - i; rest > 0 {
-			part = min(max(part, 1), rest-later) // a cluster that was rounded to 0 would not even take over after a failure
+			part = min(max(part, 1), rest-later) // give each at least 1%, because a cluster with 0 is not even used for failover
 		}
 		shares[name] = weighted(part)
 		rest -= part
@@ -145,7 +148,8 @@ func weighted(percent int) snapshot.Share {
 	return snapshot.Share{Weight: uint16(percent)} //nolint:gosec // Shift.check allows 0 to 100
 }
 
-// unknownNamespace catches a misspelt namespace, whose shift would seem to succeed.
+// unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would
+// otherwise seem to succeed.
 func (m *Manager) unknownNamespace(shift Shift) string {
 	run := m.served.Load()
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
@@ -176,7 +180,7 @@ func (m *Manager) objection(r Record) string {
 	return ""
 }
 
-// firstFew joins the start of a list for a message.
+// firstFew joins at most five names for a message, and counts the rest.
 func firstFew(names []string) string {
 	const most = 5
 	if len(names) > most {
@@ -185,7 +189,8 @@ func firstFew(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// objectionOfPartners asks every host, because a firewall may keep one of them out of the new cluster.
+// objectionOfPartners runs objection on the other hosts. Their result can differ, for example if a firewall blocks one of them from
+// the new cluster.
 func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()

@@ -8,6 +8,8 @@ import (
 	"headgate/config"
 )
 
+// A shift sets the traffic percentages of some clusters. The other clusters split the rest in proportion to their weights, which start
+// as blue 2, green 0 and red 1.
 func TestShiftDividesTheTraffic(t *testing.T) {
 	clusters := []config.Cluster{
 		{Name: "blue", Home: true, Weight: new(2)},
@@ -17,7 +19,7 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 	type percent = map[string]int
 	for _, c := range []struct {
 		shift Shift
-		want  string // the shares, or a part of the error
+		want  string // the shares as name:{weight standby}, or a part of the error
 	}{
 		{Shift{Percent: percent{"green": 10}}, "blue:{60 false} green:{10 false} red:{30 false}"},
 		{Shift{Percent: percent{"green": 50}}, "blue:{33 false} green:{50 false} red:{17 false}"},

@@ -10,14 +10,15 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Demands has an entry for each Service of one cluster that has a companion or needs one. The key is that of the original Service.
+// Demands has an entry for each Service of one cluster that has or needs a companion, keyed by the original Service. A companion is a
+// NodePort Service that headgate creates for a Service whose pods this gateway host cannot reach directly.
 type Demands map[snapshot.Key]Demand
 
 // Demand says what this host wants from the companion of one Service.
 type Demand struct {
 	// Needed are the ports that this host cannot reach without a companion. Routed are all ports that it sends traffic to.
 	Needed, Routed []Port
-	// The resourceVersions tell the Keeper when to look at the two Services again, so that it needs no watch of its own.
+	// These are the resourceVersions of the two Services. A change makes the Reconciler check them again, so it needs no watch of its own.
 	originalVersion, companionVersion string
 }
 
@@ -26,7 +27,8 @@ func (d Demand) equal(other Demand) bool {
 		slices.Equal(d.Needed, other.Needed) && slices.Equal(d.Routed, other.Routed)
 }
 
-// DemandsOf compares the Services of a cluster with the backends of a build. qualifier is the cluster's name in reach.Terms.
+// DemandsOf derives the demands from a cluster's Services and from the backends that the routes use. Only backends whose field Cluster
+// equals qualifier count. That is the cluster's name, or "" for the main cluster.
 func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifier string) Demands {
 	demands := Demands{}
 	for _, service := range services {
@@ -61,7 +63,7 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 	return demands
 }
 
-// SameDemands reports whether two builds differ in nothing that DemandsOf reads from their backends.
+// SameDemands reports whether two lists of backends lead to the same demands, for example because only endpoints have changed.
 func SameDemands(old, next sorted.List[*reach.Backend]) bool {
 	for before, after := range old.Changes(next) {
 		if before == nil || after == nil || before.Terms != after.Terms || before.NeedsCompanion != after.NeedsCompanion {

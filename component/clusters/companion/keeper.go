@@ -1,8 +1,8 @@
-// Package companion maintains the companions of one cluster. A companion is a Service of type NodePort with the selector of a Service whose
-// pods an edge host cannot reach. The package never changes a Service that lacks snapshot.CompanionLabel.
+// Package companion maintains the companion Services of one cluster. If a gateway host cannot reach the pods of a Service directly, it
+// gets a companion: a NodePort Service with the same selector. The package never changes a Service that lacks snapshot.CompanionLabel.
 //
-// The host that holds a Lease writes at once, and only that host removes unneeded ports. Hosts can differ in what they reach, so every
-// other host checks a moment later whether the companions that it needs are right, and writes what is still missing.
+// The gateway hosts elect a leader through a Lease. The leader writes at once, and only the leader removes unneeded ports. Hosts can
+// differ in which pods they reach, so every other host checks its own needs a moment later, and adds any missing ports.
 package companion
 
 import (
@@ -25,12 +25,12 @@ import (
 const (
 	defaultHeadStart = 2 * time.Second
 	defaultLinger    = 5 * time.Minute
-	// The pause after a failed write doubles from firstRetry to lastRetry.
+	// The delay after a failed write doubles from minRetryDelay to maxRetryDelay.
 	firstRetry = 250 * time.Millisecond
 	lastRetry  = 30 * time.Second
 )
 
-// Config describes a Keeper. Only the durations are optional.
+// Config configures a Reconciler. Only the durations are optional.
 type Config struct {
 	// Client returns nil while there is no connection to the cluster.
 	Client func() kubernetes.Interface
@@ -40,9 +40,9 @@ type Config struct {
 	// Changed is called when Refusals has a new result. It must not block.
 	Changed func()
 	Logger  *slog.Logger
-	// HeadStart is how long other hosts leave a change to the Lease holder. The default is 2 s.
+	// HeadStart is how long other hosts wait for the leader to make a change before they make it themselves. The default is 2 s.
 	HeadStart time.Duration
-	// Linger is the length of each of the two steps in which a port without a route is removed. The default is 5 minutes.
+	// Linger delays removals: an unneeded port is marked after this time, and removed after the same time again. The default is 5 minutes.
 	Linger time.Duration
 }
 
@@ -53,7 +53,7 @@ type Keeper struct {
 	demands atomic.Pointer[Demands]
 	leads   atomic.Bool
 	current atomic.Bool
-	// interrupted is set when leads or current has changed. The waits before a removal then start again.
+	// interrupted is set when isLeader or upToDate has changed. The delays before a removal then start again.
 	interrupted atomic.Bool
 	refusals    atomic.Pointer[map[snapshot.Key]string]
 	entries     map[snapshot.Key]*entry // owned by Run
@@ -74,7 +74,7 @@ func (e *entry) schedule(at time.Time) {
 	}
 }
 
-// New returns a Keeper that writes nothing before Run.
+// New creates a Reconciler. Call Run to start it.
 func New(config Config) *Keeper {
 	config.HeadStart = cmp.Or(config.HeadStart, defaultHeadStart)
 	config.Linger = cmp.Or(config.Linger, defaultLinger)
@@ -84,13 +84,13 @@ func New(config Config) *Keeper {
 	return k
 }
 
-// Want replaces the demands.
+// Want replaces the list of Services and ports for which this host needs companions.
 func (k *Keeper) Want(demands Demands) {
 	k.demands.Store(&demands)
 	wakeup.Send(k.wake)
 }
 
-// SetCurrent says whether the demands are based on current objects. Unneeded companions stay as long as they are not.
+// SetCurrent says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
 func (k *Keeper) SetCurrent(current bool) { k.set(&k.current, current) }
 
 func (k *Keeper) set(condition *atomic.Bool, value bool) {
@@ -102,7 +102,7 @@ func (k *Keeper) set(condition *atomic.Bool, value bool) {
 	}
 }
 
-// Refusals says for each Service whose needed companion cannot be written why, and what to do. Do not modify the result.
+// Refusals returns an error message with a fix for each Service whose needed companion cannot be written. Do not modify the result.
 func (k *Keeper) Refusals() map[snapshot.Key]string { return *k.refusals.Load() }
 
 // Run works until ctx ends. The companions stay in the cluster afterwards.

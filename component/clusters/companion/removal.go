@@ -7,18 +7,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// routedFactor prolongs the wait for a port that a route still uses. Another host may need that port and be unable to object, because it
-// has lost the API server. The Service may also just have no pods at the moment.
+// routedFactor multiplies the delay before a port is removed if a route still uses the port. Another gateway host may need the port
+// but be unable to say so, because it has lost the API server. The Service may also just have no pods at the moment.
 const routedFactor = 12
 
-// idlePort records since when the Lease holder has seen a port that it does not need with or without the mark of UnusedAnnotation.
-// Only the holder's own clock is used, so the clocks of the hosts need not agree.
+// idlePort tracks a port of a companion that the leading gateway host does not need. A companion is a NodePort Service that headgate
+// has created to reach another Service's pods. Only the leader's clock is used, so the clocks of the hosts need not agree.
 type idlePort struct {
-	since  time.Time
-	marked bool
+	since  time.Time // when the leader first saw the current value of marked
+	marked bool      // the companion's UnusedAnnotation lists the port
 }
 
-// keptPorts returns the ports of a companion and the needed ones, as the argument of desired. It removes nothing.
+// keptPorts returns the companion's existing ports plus the needed ports. The value says whether a port is marked as unused. A needed
+// port loses its mark.
 func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 	ports := map[Port]bool{}
 	for port := range portsOf(existing) {
@@ -30,8 +31,8 @@ func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 	return ports
 }
 
-// retire removes unneeded ports in two steps. After one period it marks a port as unused. If no host has taken the mark off after a
-// second period, it deletes the port from ports. It schedules the entry for the next step.
+// retire removes unneeded ports from ports in two steps. After one period, it marks a port as unused. A host that needs the port then
+// clears the mark. If the mark is still there after a second period, retire deletes the port. It also schedules the next step.
 func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time) {
 	before := e.idle
 	e.idle = map[Port]idlePort{}
@@ -50,7 +51,7 @@ func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time)
 		case now.Sub(idle.since) < wait:
 		case marked:
 			delete(ports, port)
-			e.idle[port] = idle // in case the write fails
+			e.idle[port] = idle // keep the timer, in case the removal cannot be written
 			continue
 		default:
 			ports[port] = true

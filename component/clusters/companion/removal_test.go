@@ -11,14 +11,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A companion is a NodePort Service that headgate creates to reach a Service's pods. An unneeded port of it is marked as unused after
+// 5 minutes, and removed after 5 more. If a route still uses the port, both delays are 12 times as long.
 func TestWhenAPortIsRemoved(t *testing.T) {
 	const port, never = Port("80/TCP"), -1
 	key := snapshot.Key{Namespace: "shop", Name: "web"}
 	for name, c := range map[string]struct {
 		demand      Demand
-		otherNeeds  bool
-		outageAt    int
-		wantMinutes int
+		otherNeeds  bool // another gateway host clears the mark every minute
+		outageAt    int  // the minute at which the API server is briefly unreachable
+		wantMinutes int  // when the port is removed
 	}{
 		"no route":                        {wantMinutes: 10},
 		"a route that reaches the pods":   {demand: Demand{Routed: []Port{port}}, wantMinutes: 120},
@@ -29,7 +31,7 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 		k := New(Config{})
 		k.SetCurrent(true)
 		k.Want(Demands{key: c.demand})
-		ports := map[Port]bool{port: false}
+		ports := map[Port]bool{port: false} // the value is the "unused" mark
 		got := never
 		for minute := 0; minute < 300 && got == never; minute++ {
 			if minute == c.outageAt {
@@ -50,6 +52,7 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 	}
 }
 
+// An exhausted NodePort range needs the administrator, so it gets an explanation. An unavailable API server does not.
 func TestAFullRangeIsAProblemAndAnOutageIsNot(t *testing.T) {
 	full := apierrors.NewInternalError(errors.New("failed to allocate a nodePort: range is full"))
 	if got := refusal(full); !strings.Contains(got, "--service-node-port-range") {

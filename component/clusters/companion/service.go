@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// UnusedAnnotation lists the ports of a companion that the Lease holder is going to remove, such as "53/UDP,80/TCP". A host that still
+// UnusedAnnotation is set on a companion, which is a NodePort Service that headgate creates to reach the pods of another Service (the
+// original). It lists the ports that the leading gateway host is going to remove, such as "53/UDP,80/TCP". Another host that still
 // needs a port takes it off the list.
 const UnusedAnnotation = "headgate.io/unused-ports"
 
@@ -39,7 +40,7 @@ func isMarkedUnused(companion *corev1.Service, port Port) bool {
 	return slices.Contains(strings.Split(companion.Annotations[UnusedAnnotation], ","), string(port))
 }
 
-// selectsPods reports whether a companion can lead to the same pods as the Service, which may be nil.
+// selectsPods reports whether the original has a pod selector that a companion can copy. It is false for nil.
 func selectsPods(original *corev1.Service) bool {
 	return original != nil && len(original.Spec.Selector) > 0 && original.Spec.Type != corev1.ServiceTypeExternalName
 }

@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// writeTimeout limits the requests for one Service together.
+// writeTimeout limits the total time of the API requests for one Service.
 const writeTimeout = 10 * time.Second
 
 var (
@@ -25,8 +25,9 @@ var (
 	errNameTaken    = errors.New("a Service with that name exists and was not created by headgate; rename or delete it")
 )
 
-// reconcile reads a Service and its companion from the API server, and writes the companion if it differs. Each write names the version
-// that was read, so two hosts cannot overwrite each other's changes.
+// reconcile creates, updates or deletes the companion of a Service. A companion is a NodePort Service with the same selector, through
+// which the gateway reaches the pods. Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot
+// overwrite each other's changes.
 func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
 	client := k.config.Client()
 	if client == nil {
@@ -50,6 +51,7 @@ func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) erro
 		return nil // the garbage collector removes the companion
 	}
 	ports := keptPorts(existing, e.Needed)
+	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
 	if k.leads.Load() && k.current.Load() {
 		e.retire(ports, k.config.Linger, time.Now())
 	}
@@ -62,7 +64,7 @@ func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) erro
 	return nil
 }
 
-// read returns nil if the Service does not exist.
+// getService returns nil without an error if the Service does not exist.
 func read(ctx context.Context, services corev1client.ServiceInterface, name string) (*corev1.Service, error) {
 	service, err := services.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -95,8 +97,9 @@ func (k *Keeper) write(ctx context.Context, services corev1client.ServiceInterfa
 	return err
 }
 
-// refusal explains an error that the administrator has to fix. It returns "" for a lost race and for an API server that is away, which
-// the health of the cluster already shows. The API server has no status codes of their own for a full range and for a quota.
+// explainRefusal describes an error that the administrator has to fix. It returns "" for a write conflict, which is retried, and for
+// an unreachable API server, which is reported elsewhere. It has to match error texts, because the API server has no specific status
+// codes for an exhausted port range or quota.
 func refusal(err error) string {
 	switch {
 	case errors.Is(err, errNoSelector), errors.Is(err, errNameTaken):
