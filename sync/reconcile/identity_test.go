@@ -12,6 +12,11 @@ import (
 	"headgate/gateway/plan"
 )
 
+// An "identity" is the client certificate, key and CA for TLS to a backend. nginx reads it from files that nginx.conf names.
+// In these tests, each Ingress named "tls-…" has its own identity. updateAndExpect takes the names of all Ingresses, and then the
+// expected events: "reload" of nginx, or "push" of routes into the running nginx.
+//
+// expectFiles checks the names and contents of the files that came with the last nginx.conf.
 func (w *world) filesHave(want map[string]string) {
 	w.t.Helper()
 	got := map[string]string{}
@@ -23,7 +28,7 @@ func (w *world) filesHave(want map[string]string) {
 	}
 }
 
-// A new identity is a reload with a reason of its own; its files go with the configuration that names them.
+// A new identity causes a reload with the reason NewIdentity, and its files are written together with nginx.conf.
 func TestIdentitiesReload(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -35,7 +40,7 @@ func TestIdentitiesReload(t *testing.T) {
 			t.Error(d)
 		}
 		w.follow("a b tls-1", "push")
-		// The one that is gone is kept until the push that follows the reload for another.
+		// The new nginx.conf must still have the files of tls-1, because its route stays active until the push after the reload.
 		w.follow("tls-22", "reload", "push")
 		two := string(fakeIdentity("tls-22").ID)
 		files[two+".pem"], files[two+".key"], files[two+".ca"] = "certificate of tls-22", "key of tls-22", "ca"
@@ -43,7 +48,7 @@ func TestIdentitiesReload(t *testing.T) {
 	})
 }
 
-// After a boot of the host /run is empty, and the identities come from what the daemon remembers.
+// After a reboot, the files in /run are gone. The daemon must recreate them from AppliedFile, before it has read the cluster.
 func TestIdentitiesOutliveABoot(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("tls-1")
@@ -62,7 +67,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 			t.Errorf("files: %s", d)
 		}
 		w.follow("tls-1")
-		// The files and keys are nobody's who only asks.
+		// The loop's state snapshot must not expose the files and keys in Applied.
 		m, err := w.loop.Moment(t.Context())
 		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
 			t.Errorf("%v %v %v", m.Applied.Config.Files, m.Applied.Config.Identities, err)
@@ -70,7 +75,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 	})
 }
 
-// A profile that cannot be written costs itself alone, and the builder knows why.
+// If a route's profile (its set of nginx settings) refers to a missing identity, only that profile is rejected, with a reason.
 func TestProfileWithoutItsIdentity(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a tls-lost")
@@ -82,7 +87,7 @@ func TestProfileWithoutItsIdentity(t *testing.T) {
 	})
 }
 
-// A certificate that nginx does not accept: its profile is found, with its files at hand while searching.
+// If nginx cannot load one certificate, the loop must find and reject only the profile that uses it.
 func TestIdentityThatNginxRefuses(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.start()

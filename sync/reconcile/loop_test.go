@@ -24,6 +24,14 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// runScenario runs a test of the control loop with a fake nginx and simulated time.
+//
+// The tests list Ingresses by name, and then the expected events. "reload" is a reload of nginx. "push" is an update of the routes in
+// nginx's shared memory (the dict), which the daemon also writes to the state log on disk. Some names have a special meaning:
+//   - "a*9" is the Ingress "a", made 9 bytes larger.
+//   - "big-16m", "big-256m", "buffered" and "tls-…" each need a profile: a set of settings in nginx.conf.
+//   - "cert-1" has a valid certificate, and "keep-1" has the same certificate with an invalid Secret.
+//   - "regex…" uses its name as a regular expression.
 func scenario(t *testing.T, f func(*testing.T, *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,7 +45,7 @@ func scenario(t *testing.T, f func(*testing.T, *world)) {
 	})
 }
 
-// afterItsEnd asks a loop that does not run any more, for a second.
+// withStoppedLoop calls test with a loop that has stopped, and a context that expires after one second.
 func afterItsEnd(t *testing.T, ask func(context.Context, *world)) {
 	t.Helper()
 	scenario(t, func(t *testing.T, w *world) {
@@ -55,14 +63,14 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.start()
 		w.settle()
-		w.want("") // half a cluster is never served: no proxy before the source is complete
+		w.want("") // nginx must not start before all objects have been read
 		if s := w.loop.Status(); s.Synced || s.Ready {
 			t.Errorf("status %+v", s)
 		}
 		w.follow("a", "reload", "push")
 		w.follow("a b c*9", "push")
 		w.follow("c*9", "push")
-		w.follow("c*9") // a change that changes nothing
+		w.follow("c*9") // an identical snapshot causes no push
 		s := w.loop.Status()
 		if !s.Ready || s.Applied != 3 || s.Desired != 3 || s.Pushes != 3 || s.ReloadCount != 1 || s.Passes != 4 || s.Err != nil {
 			t.Errorf("status %+v", s)
@@ -82,7 +90,7 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 	})
 }
 
-// Whoever sees a result in the status can ask for the file and line of its objects at once.
+// The status must always include the snapshot of its build, so that a reader can look up the file and line of each object.
 func TestObjectsArePublishedWithTheResult(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		var seen []*snapshot.Snapshot
@@ -100,8 +108,8 @@ func TestReloadsHaveTheirReason(t *testing.T) {
 		w.serve("a")
 		w.follow("a big-16m", "reload", "push")
 		w.follow("a big-16m-2", "push") // the same profile
-		w.follow("a", "push")           // a profile that is no longer used is no reason
-		w.follow("a big-16m", "push")   // and it is still there
+		w.follow("a", "push")           // an unused profile causes no reload
+		w.follow("a big-16m", "push")   // the profile is still in nginx.conf
 		s := w.loop.Status()
 		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.NewProfile: 1}, s.Reloads); d != "" {
 			t.Error(d)
@@ -112,8 +120,7 @@ func TestReloadsHaveTheirReason(t *testing.T) {
 	})
 }
 
-// The daemon restarts over a proxy that serves: nothing happens until there is something to do, and
-// before its sources are complete nothing at all.
+// If the daemon restarts while nginx keeps serving, it must neither reload nor push until an object changes.
 func TestDaemonRestarts(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a big-16m")
@@ -159,8 +166,7 @@ func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 	})
 }
 
-// The host boots while the cluster is away: the state log alone makes a serving proxy, with the
-// profiles that its routes need.
+// After a reboot with an unreachable cluster, nginx must serve the routes of the state log, with the profiles that they need.
 func TestBootFromTheStateLog(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a big-16m")
@@ -174,7 +180,7 @@ func TestBootFromTheStateLog(t *testing.T) {
 		if s := w.loop.Status(); !s.LastKnownGood || s.Ready {
 			t.Errorf("status %+v", s)
 		}
-		w.follow("a big-16m") // profile, listeners and settings are there already
+		w.follow("a big-16m") // nginx already has everything, so there are no events
 	})
 }
 
@@ -183,12 +189,12 @@ func TestProxyDies(t *testing.T) {
 		w.serve("a")
 		w.nginx.kill()
 		w.settle()
-		w.want("a") // resumed with the file on disk, loaded from the log: nothing to push
+		w.want("a") // nginx restarts and loads the state log, so no push is needed
 		if s := w.loop.Status(); !s.Ready || s.Err != nil || s.Failures != 0 {
 			t.Errorf("status %+v", s)
 		}
 
-		// Without its log it comes back empty.
+		// If nginx cannot read the log, it restarts empty and needs a push.
 		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" })
 		w.nginx.kill()
 		w.settle()
@@ -208,7 +214,7 @@ func TestStateLogLost(t *testing.T) {
 		w.daemon("next")
 		w.serve("a cert-1")
 		if w.log.Revision() != 1 {
-			t.Errorf("the log was not made whole: revision %d", w.log.Revision())
+			t.Errorf("the state log was not rewritten: revision %d", w.log.Revision())
 		}
 		w.nginx.kill()
 		w.settle()
@@ -216,8 +222,8 @@ func TestStateLogLost(t *testing.T) {
 	})
 }
 
-// A Secret whose newest version is broken: the certificate stays, also when the proxy lost its dict
-// and only the log has it.
+// If a Secret becomes invalid, nginx keeps the last good certificate. If nginx loses its dict, the daemon restores that certificate
+// from the state log.
 func TestKeep(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("cert-1")
@@ -231,7 +237,7 @@ func TestKeep(t *testing.T) {
 			t.Errorf("certificate %q, was %q", got, before)
 		}
 		if _, ok := w.nginx.dict.pointers["cert/ns/keep-2"]; ok {
-			t.Error("a certificate that never was is there")
+			t.Error("nginx has a certificate whose Secret was never valid")
 		}
 		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" }) // the proxy cannot read the log, the daemon can
 		w.nginx.kill()
@@ -247,7 +253,7 @@ func TestRegexes(t *testing.T) {
 		w.start()
 		w.source.set("regex-a", "regex(b")
 		w.settle()
-		// The proxy is started first, then asked, and what does not compile costs itself only.
+		// nginx is started first, so that it can validate the expressions. An invalid expression disables only its own route.
 		w.want("regex(b regex-a", "reload", "push")
 		if d := cmp.Diff(map[string]string{"regex-a": "", "regex(b": "missing )"}, w.builder.verdicts); d != "" {
 			t.Error(d)
@@ -266,8 +272,7 @@ func TestRegexes(t *testing.T) {
 	})
 }
 
-// nginx -t does not accept two of the profiles: they are found and left out, everybody else is
-// served, and the builder knows why.
+// nginx -t rejects two profiles. The loop must find them, report the reasons to the builder, and serve everything else.
 func TestRejectedProfiles(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		bad16, badBuffered := nginxconf.ProfileName(special(model.Body16M, false)), nginxconf.ProfileName(special("", true))
@@ -287,7 +292,7 @@ func TestNothingAccepted(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
 		w.change(func(n *fakeNginx) { n.refuse = map[string]string{"http {": "bind() failed"} })
-		w.follow("b big-16m", "push", "push") // the second one when it is clear that nothing can be left out
+		w.follow("b big-16m", "push", "push") // the second push follows when the search finds no faulty profile
 		if len(w.builder.refusals()) != 0 {
 			t.Errorf("rejected %v", w.builder.refusals())
 		}
@@ -302,7 +307,7 @@ func TestNothingAccepted(t *testing.T) {
 	})
 }
 
-// A configuration that passes nginx -t and does not come up is not tried every time somebody asks.
+// A configuration that passes nginx -t but fails to load is retried with a backoff, and not after every change.
 func TestReloadDoesNotComeUp(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -330,7 +335,7 @@ func TestReloadDoesNotComeUp(t *testing.T) {
 func TestMemory(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
-		// Computed: too large for the dict, so it grows before the push.
+		// The loop predicts that the state will not fit, and enlarges the dict before the push.
 		w.follow("a b*900000", "reload", "push")
 		s := w.loop.Status()
 		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.Resize: 1}, s.Reloads); d != "" {
@@ -339,14 +344,13 @@ func TestMemory(t *testing.T) {
 		if w.nginx.capacity != 2<<20 {
 			t.Errorf("%d bytes", w.nginx.capacity)
 		}
-		// Observed: the proxy says that it is full, whatever was computed. The log has the push, and
-		// the larger dict is loaded from it.
+		// nginx unexpectedly reports that the dict is full. The loop enlarges it, and nginx loads the failed push from the state log.
 		w.change(func(n *fakeNginx) { n.noMemory = true })
 		w.follow("a*1 b*900000", "reload")
 		if s := w.loop.Status(); w.nginx.capacity != 4<<20 || s.Err != nil || s.Applied != 3 {
 			t.Errorf("%d bytes, status %+v", w.nginx.capacity, s)
 		}
-		// Where that does not help, growth ends where the size cannot be the reason any more.
+		// If pushes keep failing, the dict must stop growing once its size clearly is not the cause.
 		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" })
 		w.source.set("a*2", "b*900000")
 		w.wait(10 * time.Minute)
@@ -385,7 +389,7 @@ func TestLuaUpgrade(t *testing.T) {
 	})
 }
 
-// Around a reload, workers of the load before answer for a moment, with the Lua files of before.
+// Right after a reload, old workers still respond and report the old Lua code. That must cause neither an error nor a second reload.
 func TestLateAnswersAfterReload(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -403,18 +407,18 @@ func TestLateAnswersAfterReload(t *testing.T) {
 	})
 }
 
-// What needs a profile that is new is pushed when the workers that lack it take no more connections; what needs a reload for
-// another reason does not wait, and nobody waits for ever.
+// A route with a new profile is pushed only after the old workers, which lack the profile, have stopped accepting connections.
+// That wait has a timeout.
 func TestWorkersOfTheLoadBefore(t *testing.T) {
 	for _, c := range []struct {
 		hosts   string
-		answers int           // that tell of a worker that stays
-		wait    time.Duration // what is waited for it
+		answers int           // number of polls that still show an active old worker
+		wait    time.Duration // expected delay of the push
 	}{
 		{"a big-16m", 20, 200 * time.Millisecond},
 		{"a tls-1", 20, 200 * time.Millisecond},
 		{"a big-16m", 1000000, leaveTimeout},
-		{"a cert-x*2000000", 1000000, 0}, // a larger dict
+		{"a cert-x*2000000", 1000000, 0}, // needs no new profile
 	} {
 		scenario(t, func(t *testing.T, w *world) {
 			w.serve("a")
@@ -433,8 +437,8 @@ func TestWorkersOfTheLoadBefore(t *testing.T) {
 	}
 }
 
-// The sockets of a proxy that somebody else keeps were removed: no reload helps, and the word for it
-// is said until somebody restarts it.
+// The control socket of an nginx that systemd runs is deleted. A reload would not help, so the status must report ErrSocketGone until
+// nginx is restarted.
 func TestSocketGone(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.change(func(n *fakeNginx) { n.external = true })
@@ -465,7 +469,7 @@ func TestSocketGone(t *testing.T) {
 	})
 }
 
-// A proxy that does not answer is not ready, from the moment on when that is seen.
+// The loop must stop reporting Ready as soon as it notices that nginx does not respond.
 func TestNotReadyWhileUnreachable(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -480,8 +484,7 @@ func TestNotReadyWhileUnreachable(t *testing.T) {
 	})
 }
 
-// What the dict has grown to stays while its proxy lives; a new one is as large as configured, unless
-// its state needs more.
+// An enlarged dict keeps its size while nginx runs. A new nginx gets the configured size again, unless the stored state needs more.
 func TestMemoryAtColdStart(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a b*900000")
@@ -497,7 +500,7 @@ func TestMemoryAtColdStart(t *testing.T) {
 			}
 		}
 		w.stop()
-		restart(2 << 20) // it lives
+		restart(2 << 20) // nginx is still running
 		w.follow("a")
 		w.stop()
 		w.change(func(n *fakeNginx) { n.running = false })
@@ -506,7 +509,7 @@ func TestMemoryAtColdStart(t *testing.T) {
 		w.follow("a b*900000", "reload", "push")
 		w.stop()
 		w.change(func(n *fakeNginx) { n.running = false })
-		restart(2 << 20) // the log says that it is needed
+		restart(2 << 20) // the state log needs the larger dict
 	})
 }
 
@@ -516,7 +519,7 @@ func TestLostAcknowledgement(t *testing.T) {
 		w.change(func(n *fakeNginx) { n.loseAcks = 1 })
 		w.source.set("a", "b")
 		w.wait(time.Second)
-		w.want("a b", "push") // seen to be there: not pushed again
+		w.want("a b", "push") // the loop sees that the push was applied, and does not repeat it
 		if s := w.loop.Status(); s.Applied != 2 || s.Err != nil || s.Failures != 1 || s.Rival != "" {
 			t.Errorf("status %+v", s)
 		}
@@ -538,12 +541,12 @@ func TestExternalProxyComesLater(t *testing.T) {
 			n.boot(n.onDisk)
 		})
 		w.wait(15 * time.Second)
-		w.want("a", "push") // it was started with the file that lay ready
+		w.want("a", "push") // no reload, because nginx started with the prepared nginx.conf
 		w.healthy()
 	})
 }
 
-// Two daemons on one proxy: the one that finds the other's push steps back and says so; nobody fights.
+// If a second daemon pushes to the same nginx, the loop must report it and back off, instead of overwriting its pushes endlessly.
 func TestTwoDaemons(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -560,20 +563,20 @@ func TestTwoDaemons(t *testing.T) {
 		}
 		push()
 		w.change(func(n *fakeNginx) { n.events = nil })
-		w.wait(1100 * time.Millisecond) // the next look
+		w.wait(1100 * time.Millisecond) // until the next poll
 		if got := w.loop.Status().Rival; got != "other" {
-			t.Errorf("rival %q", got)
+			t.Errorf("other daemon %q", got)
 		}
 		w.want("")
 		w.source.set("a", "b")
 		w.settle()
-		w.want("") // not even for a change
+		w.want("") // even a change is not pushed during the backoff
 		w.wait(2 * time.Second)
-		w.want("a b", "push") // the other one was quiet for the truce
+		w.want("a b", "push") // the backoff has ended without another conflict
 		if got := w.loop.Status(); got.Rival != "" || got.Err != nil {
-			t.Errorf("rival %q, %v", got.Rival, got.Err)
+			t.Errorf("other daemon %q, %v", got.Rival, got.Err)
 		}
-		// One that goes on is left alone for longer and longer.
+		// If the other daemon keeps pushing, the backoff grows.
 		count := 0
 		for range 600 {
 			push()
@@ -582,7 +585,7 @@ func TestTwoDaemons(t *testing.T) {
 			count += len(w.nginx.events)
 		}
 		if count > 8 {
-			t.Errorf("%d pushes in half an hour against a living rival", count)
+			t.Errorf("%d pushes in half an hour while the other daemon is active", count)
 		}
 	})
 }
@@ -596,7 +599,7 @@ func TestBusy(t *testing.T) {
 		if s := w.loop.Status(); s.Rival != "other" || !errors.Is(s.Err, luapush.ErrBusy) {
 			t.Errorf("status %+v", s)
 		}
-		// However long it took, its lock's end is noticed within a second.
+		// The backoff does not grow, so the loop notices within a second that the lock is free.
 		w.wait(10 * time.Second)
 		w.change(func(n *fakeNginx) { n.busy = "" })
 		w.wait(1100 * time.Millisecond)
@@ -604,7 +607,7 @@ func TestBusy(t *testing.T) {
 	})
 }
 
-// The first change at once, a burst as few passes: 20 ms of quiet, at most 100 ms behind.
+// The first change is pushed at once. Later changes are batched until there is a pause of 20 ms, but for at most 100 ms.
 func TestDebounce(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -672,8 +675,8 @@ func (r *fakeResolver) Resolutions() []*snapshot.Resolution {
 	return r.known
 }
 
-// The first pass waits for names that nobody asked yet: without their answers it would take away
-// what the proxy has. Not for ever.
+// The first pass waits for the DNS lookups of ExternalName Services, because it would otherwise remove their endpoints from nginx.
+// The wait ends after resolveTimeout.
 func TestFirstPassWaitsForNames(t *testing.T) {
 	for name, answer := range map[string]bool{"answered": true, "never answered": false} {
 		t.Run(name, func(t *testing.T) {
@@ -704,7 +707,7 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 	}
 }
 
-// No secret in what the daemon remembers or logs.
+// The file that describes the applied nginx.conf must not contain server certificates. If it is corrupt, the error must name it.
 func TestAppliedFileHoldsNoSecret(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.start()

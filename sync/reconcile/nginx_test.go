@@ -32,8 +32,12 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// site is a loop with a real nginx, its real Lua and a real state log. Routes have no backends: a
-// host that is served answers 503, any other 404.
+// realProxyEnv runs the control loop with a real nginx, the real Lua code, and a real state log (the routes stored on disk).
+// Only the source and the builder are fakes: each Ingress name becomes a hostname. The routes have no backends, so a served hostname
+// returns 503, and an unknown hostname returns 404.
+//
+// Names that begin with "big-16m" or "tls-" need a new profile, a set of settings in nginx.conf, and so a reload. Other changes are
+// pushed into nginx's shared memory (the dict). The suffix "*N" makes the route's path N bytes longer.
 type site struct {
 	t       *testing.T
 	dir     string
@@ -50,7 +54,7 @@ type site struct {
 	stop    func()
 }
 
-// logText is what was logged.
+// logBuffer collects log output. It is safe for concurrent use.
 type logText struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -81,7 +85,7 @@ func newSite(t *testing.T) *site {
 			t.Error(err)
 		}
 	})
-	// The workers run as another user where the test runs as root.
+	// If the test runs as root, the workers run as another user and need access to the folder.
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +113,7 @@ func newSite(t *testing.T) *site {
 	}}
 }
 
-// daemon starts everything that one process of headgate has.
+// startDaemon starts the loop, the nginx supervisor and the state log. stopMode says whether nginx stops together with them.
 func (s *site) daemon(stop nginxproc.StopMode) {
 	s.t.Helper()
 	logger := slog.New(slog.NewTextHandler(io.MultiWriter(s.t.Output(), &s.log), nil))
@@ -149,6 +153,7 @@ func (s *site) daemon(stop nginxproc.StopMode) {
 	s.t.Cleanup(s.stop)
 }
 
+// statusCode requests "/" with the given Host header. It returns 0 if the request fails.
 func (s *site) status(host string) int {
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://"+s.address.String()+"/", nil)
 	if err != nil {
@@ -165,18 +170,19 @@ func (s *site) status(host string) int {
 	return res.StatusCode
 }
 
-// eventually polls: what is waited for happens in other processes.
+// eventually polls until done returns true. what describes the awaited event in the failure message.
 func (s *site) eventually(what string, done func() bool) {
 	s.t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)
 	for !done() {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: did not come; status %+v", what, s.loop.Status())
+			s.t.Fatalf("%s: timed out; status %+v", what, s.loop.Status())
 		}
-		time.Sleep(5 * time.Millisecond) // see above
+		time.Sleep(5 * time.Millisecond) // nginx is another process, so there is no signal to wait for
 	}
 }
 
+// applyIngresses replaces all Ingresses, and waits until the loop has applied them.
 func (s *site) applied(names ...string) {
 	s.t.Helper()
 	before := s.loop.Status().Passes
@@ -187,7 +193,7 @@ func (s *site) applied(names ...string) {
 	})
 }
 
-// serves asks twice as often as there are workers: an acknowledged push holds for all of them.
+// expectStatusCodes checks each hostname four times, because an acknowledged push must be in effect in both workers.
 func (s *site) serves(want map[string]int) {
 	s.t.Helper()
 	for range 4 {
@@ -199,6 +205,7 @@ func (s *site) serves(want map[string]int) {
 	}
 }
 
+// expectReloads checks the reasons of all reloads since the daemon started.
 func (s *site) reloads(want ...plan.Reason) {
 	s.t.Helper()
 	var got []plan.Reason
@@ -231,7 +238,7 @@ func TestRealProxy(t *testing.T) {
 		t.Errorf("verdicts %v", v)
 	}
 
-	// A large push: many parts, and a larger dict first.
+	// This push is so large that it needs many requests, and a reload that enlarges the dict.
 	names := []string{"b.test"}
 	for i := range 40 {
 		names = append(names, fmt.Sprintf("h%d.test*60000", i))
@@ -251,7 +258,7 @@ func TestRealProxy(t *testing.T) {
 		t.Errorf("the proxy's checksum is not that of the state log, %d: %+v, %v", want, state, err)
 	}
 
-	// kill -9 of the master: a new one serves the same from the state log, and nothing is pushed.
+	// Kill the master. Its successor must load the same routes from the state log, without a push.
 	pushes := s.loop.Status().Pushes
 	old := s.proxy.Condition().MasterPID
 	if err := unix.Kill(old, unix.SIGKILL); err != nil {
@@ -271,14 +278,14 @@ func TestRealProxy(t *testing.T) {
 		t.Errorf("%d pushes after the restart from the log", got.Pushes-pushes)
 	}
 
-	// The daemon restarts: adopted, no reload, no push, then one more push.
+	// Restart the daemon. It must adopt nginx without a reload, and push only after a change.
 	s.stop()
 	s.serves(map[string]int{"b.test": 503})
 	s.daemon(nginxproc.StopWithDaemon)
 	s.applied(names...)
 	s.reloads()
 	if got := s.loop.Status(); got.Pushes != 0 {
-		t.Errorf("%d pushes of what is there", got.Pushes)
+		t.Errorf("%d pushes although nothing has changed", got.Pushes)
 	}
 	s.applied("z.test")
 	s.serves(map[string]int{"z.test": 503, "b.test": 404})
@@ -295,14 +302,14 @@ func TestRealProxy(t *testing.T) {
 	}
 }
 
-// A boot of the host with the cluster away: the state log alone gives the service back, in less than
-// the 2 s of the budget.
+// After a reboot with an unreachable cluster, nginx must serve from the state log alone. The test logs how long that takes; the
+// performance budget is 2 s.
 func TestRealProxyStartsFromTheLog(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.StopWithDaemon)
 	s.applied("a.test", "big-16m.test")
 	s.stop()
-	if err := os.Remove(filepath.Join(s.dir, "nginx.conf")); err != nil { // /run is empty
+	if err := os.Remove(filepath.Join(s.dir, "nginx.conf")); err != nil { // a reboot empties /run
 		t.Fatal(err)
 	}
 	start := time.Now()
@@ -310,15 +317,15 @@ func TestRealProxyStartsFromTheLog(t *testing.T) {
 	s.eventually("service", func() bool { return s.status("a.test") == 503 })
 	t.Logf("served after %v", time.Since(start))
 	s.serves(map[string]int{"a.test": 503, "big-16m.test": 503, "b.test": 404})
-	s.eventually("the word", func() bool { return s.loop.Status().LastKnownGood })
+	s.eventually("the status to report the stored state", func() bool { return s.loop.Status().LastKnownGood })
 	s.applied("a.test", "big-16m.test")
 	s.reloads(plan.FirstStart)
 	if got := s.loop.Status(); got.Pushes != 0 {
-		t.Errorf("%d pushes of what is there", got.Pushes)
+		t.Errorf("%d pushes although nothing has changed", got.Pushes)
 	}
 }
 
-// Two daemons: the second one's push makes the first step back and say who it was.
+// After a push by a second daemon, the loop must name that daemon, back off, and then restore its own state.
 func TestRealProxyTwoPushers(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.StopWithDaemon)
@@ -342,12 +349,12 @@ func TestRealProxyTwoPushers(t *testing.T) {
 	if _, err := other.Push(t.Context(), push); !errors.Is(err, luapush.ErrBase) {
 		t.Errorf("another base: %v", err)
 	}
-	s.eventually("the rival to be named", func() bool { return s.loop.Status().Rival == "other" })
-	s.eventually("the truce to end", func() bool { st := s.loop.Status(); return st.Rival == "" && st.Ready })
+	s.eventually("the other daemon to be named", func() bool { return s.loop.Status().Rival == "other" })
+	s.eventually("the backoff to end", func() bool { st := s.loop.Status(); return st.Rival == "" && st.Ready })
 	s.serves(map[string]int{"a.test": 503})
 }
 
-// Another build of the Lua files: one reload and no error, whichever worker answers meanwhile.
+// An upgrade of the Lua code must cause exactly one reload and no error, even if old workers still respond for a moment.
 func TestRealProxyLuaUpgrade(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.KeepRunning)
@@ -377,13 +384,13 @@ func TestRealProxyLuaUpgrade(t *testing.T) {
 	}
 }
 
-// The proxy's sockets are removed under it: another master takes over, nothing is reloaded or pushed.
+// If nginx's socket files are deleted, a new master must take over without a failed request, a reload or a push.
 func TestRealProxySocketsRemoved(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.StopWithDaemon)
 	s.applied("a.test")
 	before := s.loop.Status()
-	var sockets []string // some are made for HTTPS only
+	var sockets []string // the sockets that existed; some exist only with HTTPS
 	for _, socket := range s.layout.Sockets() {
 		err := os.Remove(socket)
 		if errors.Is(err, os.ErrNotExist) {
@@ -415,7 +422,7 @@ func TestRealProxySocketsRemoved(t *testing.T) {
 	s.reloads(plan.FirstStart, plan.NewProfile)
 }
 
-// Another process has the port: what to do comes first, and once it is free the service is there.
+// If another process occupies the port, the error must name that process and the fix. nginx must start once the port is free.
 func TestRealProxyAddressTaken(t *testing.T) {
 	s := newSite(t)
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", s.address.String())
@@ -429,17 +436,17 @@ func TestRealProxyAddressTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := fmt.Sprintf("%s is taken by %s (PID %d", s.address, strings.TrimSpace(string(program)), os.Getpid())
-	s.eventually("the word", func() bool {
+	s.eventually("the conflict in Status.Err", func() bool {
 		st := s.loop.Status()
 		return st.Err != nil && strings.HasPrefix(st.Err.Error(), want)
 	})
-	s.eventually("the word for Status", func() bool {
+	s.eventually("the conflict in Status.ProxyErr", func() bool {
 		st := s.loop.Status()
 		return st.ProxyErr != nil && strings.HasPrefix(st.ProxyErr.Error(), want)
 	})
 	text := s.loop.Status().Err.Error()
 	if !strings.Contains(text, "): free it (") || !strings.HasSuffix(text, ") or change listeners.http") || strings.Count(text, s.address.String()) != 1 {
-		t.Errorf("not what to do, once: %s", text)
+		t.Errorf("the error must give the fix, and name the address once: %s", text)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -447,7 +454,6 @@ func TestRealProxyAddressTaken(t *testing.T) {
 	s.eventually("service", func() bool { return s.status("a.test") == 503 && s.loop.Status().Ready })
 }
 
-// A worker that was killed is not told of any more.
 func TestRealProxyWorkersThatLive(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.StopWithDaemon)
@@ -457,15 +463,15 @@ func TestRealProxyWorkersThatLive(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.eventually("its end", func() bool { return unix.Kill(victim, 0) != nil })
-	// At once, not by the age of its last report.
+	// The worker must disappear immediately, and not only when its last report has become old.
 	st, err := s.control.State(t.Context())
 	if err != nil || slices.ContainsFunc(st.Workers, func(w luapush.Worker) bool { return w.PID == victim }) {
 		t.Errorf("%v: worker %d is dead and among %+v", err, victim, st.Workers)
 	}
 }
 
-// Twenty lists of ciphers that nginx's OpenSSL does not know, and a certificate that it cannot load: what needs no reload is
-// served while nginx says so of one after the other.
+// nginx rejects 21 profiles: twenty with unknown ciphers, and one with an invalid certificate.
+// While the loop searches for them, it must keep serving new hostnames that need no reload.
 func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	s := newSite(t)
 	s.daemon(nginxproc.StopWithDaemon)
@@ -502,8 +508,8 @@ func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	s.reloads(plan.FirstStart)
 }
 
-// A host speaks TLS to its peers in another way, which nginx.conf must be reloaded for: no worker of the load before, which
-// does not know how, answers for the host.
+// A route with an HTTPS backend changes its buffer size, which needs a new profile. No request may fail, so the changed route must not
+// reach an old worker that lacks the profile.
 func TestRealProxyNewProfile(t *testing.T) {
 	s := newSite(t)
 	peer := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))

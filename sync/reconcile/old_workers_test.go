@@ -13,7 +13,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// hostWithLargeCheck has a check of about this many bytes.
+// hostWithLargeCheck returns a virtual host with an access check (an allow rule) whose JSON has about size bytes.
 func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 	check := allow.Filter{List: []allow.Entry{{
 		Origin: filter.Origin{Policy: "shop/large", Stored: "check-allow-1"},
@@ -24,6 +24,10 @@ func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 	return &model.Host{Name: name, Routes: []*model.Route{route}}
 }
 
+// Routes normally refer to a large check by name ("stored"). nginx workers of release 0.3 cannot resolve that, so during an upgrade
+// the checks are copied into the routes. A host gets no copy if it would exceed 1 MiB, or if nginx's shared memory (the dict) has no
+// room.
+// The copying ends when the old workers can no longer receive requests, shortly after HeaderTimeout.
 func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 	m := &model.Model{Hosts: []*model.Host{
 		hostWithLargeCheck("a.too-large-for-one-host", 1_100_000),
@@ -34,6 +38,7 @@ func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 	l.cfg.Layout.LuaBuild = "new"
 	l.cfg.Settings.HTTP = &model.HTTPSettings{HeaderTimeout: time.Hour}
 	start := time.Now()
+	// expectCopies passes a status report of nginx to the loop at the given time, and checks which hosts then have copies.
 	expectCopies := func(proxy luapush.State, after time.Duration, want ...model.HostName) {
 		t.Helper()
 		l.adaptToOldWorkers(proxy, start.Add(after))
@@ -52,7 +57,7 @@ func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 	upgraded := luapush.State{LuaBuild: "new", StoredChecks: true}
 	expectCopies(upgraded, 0)
 	expectCopies(luapush.State{LuaBuild: "old", Dict: luapush.Dict{Capacity: 1_200_000}}, 0, "b.fits")
-	m.Hosts[1] = hostWithLargeCheck("b.fits", 800_000) // an edit does not count twice
+	m.Hosts[1] = hostWithLargeCheck("b.fits", 800_000) // still fits, because it replaces the previous copy
 	expectCopies(upgraded, time.Hour, "b.fits")
 	expectCopies(upgraded, 2*time.Hour)
 }

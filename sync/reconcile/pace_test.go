@@ -11,8 +11,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// TestNewSettingsWaitTheirTurn: who changes settings again and again that nginx must reload for does not use up the loads whose connections
-// last. The host is served as before meanwhile, others are told apart from it, and in the end the newest settings are in force.
+// TestReloadsForNewSettingsAreThrottled repeatedly changes a setting of Ingress "a" that needs a reload of nginx.
+// Each reload leaves old workers with long-lived connections, and only a few sets of old workers are allowed. So the fifth reload must
+// wait for plan.Turn. Meanwhile "a" keeps its old settings, and other Ingresses still get updates. Then the newest settings apply.
+//
+// updateAndExpect takes all Ingress names ("b*3" is a modified "b") and the expected events. A "push" is an update without a reload.
 func TestNewSettingsWaitTheirTurn(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a b")
@@ -27,14 +30,14 @@ func TestNewSettingsWaitTheirTurn(t *testing.T) {
 			return strings.Count(fmt.Sprint(w.loop.Status().Problems), string(problem.SettingsWait))
 		}
 		if waits() != 0 {
-			t.Error("something waits too early")
+			t.Error("a reload was throttled too early")
 		}
 		tune(20)
 		w.follow("a b")
 		w.follow("a b*3", "push")
 		w.follow("a b*3 c", "push")
 		if waits() != 1 {
-			t.Errorf("told: %v", w.loop.Status().Problems)
+			t.Errorf("want one warning about the postponed reload, got %v", w.loop.Status().Problems)
 		}
 		w.healthy()
 		if _, pending, err := w.loop.CatchUp(t.Context()); err != nil || !strings.Contains(pending, "wait for their turn") {
@@ -45,13 +48,13 @@ func TestNewSettingsWaitTheirTurn(t *testing.T) {
 		w.wait(plan.Turn + time.Second)
 		w.want("a b c", "reload", "push")
 		if waits() != 0 {
-			t.Errorf("told still: %v", w.loop.Status().Problems)
+			t.Errorf("the warning remains after the reload: %v", w.loop.Status().Problems)
 		}
 		if _, pending, err := w.loop.CatchUp(t.Context()); err != nil || pending != "" {
 			t.Errorf("still pending: %q, %v", pending, err)
 		}
 		w.change(func(n *fakeNginx) { n.draining, n.lasting = 0, false })
 		tune(22)
-		w.follow("a b*3 c", "reload", "push") // nobody's connections are at stake
+		w.follow("a b*3 c", "reload", "push") // without long-lived connections, reloads are not throttled
 	})
 }

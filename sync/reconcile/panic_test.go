@@ -19,6 +19,7 @@ func (b fragileBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resu
 	return b.Builder.Build(s, now)
 }
 
+// After a panic in the build, nginx must keep serving Ingress "a". The loop must not retry until the objects change again.
 func TestPanicOfTheBuildKeepsTheLastState(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.cfg.Builder = fragileBuilder{w.builder}

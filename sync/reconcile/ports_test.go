@@ -14,7 +14,8 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// onePort plays a Gateway that wants a port, and a host on which a service has another.
+// fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for the port `wanted`, on a host where a
+// systemd service occupies the port `taken`.
 type onePort struct {
 	*fakeBuilder
 	wanted, taken atomic.Uint32
@@ -54,6 +55,8 @@ func (w *world) wantPort(number uint32) *onePort {
 	return p
 }
 
+// A Gateway must not take the port of a systemd service that may only be restarting. The reload that opens the port comes only after
+// the port has been free for the whole grace period. Until then, Ingresses are still pushed into nginx without a reload.
 func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	scenario(t, func(_ *testing.T, w *world) {
 		p := w.wantPort(6443)
@@ -68,6 +71,8 @@ func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	})
 }
 
+// Each new port needs a reload. While old workers have long-lived connections, the fifth reload must be postponed.
+// Once those connections have closed, reloads are unlimited.
 func TestNewPortsWaitOnlyWhileConnectionsAreAtStake(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		p := w.wantPort(8000)

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// other makes a builder with other connections, which stand in nginx.conf.
+// withWorkerConnections returns a change for Reconfigure that sets worker_connections. That changes nginx.conf, so it needs a reload.
 func (w *world) other(connections int) func(*Config) {
 	return func(c *Config) {
 		next := *w.builder
@@ -20,8 +20,8 @@ func (w *world) other(connections int) func(*Config) {
 	}
 }
 
-// TestReconfigure: a changed configuration is in force when the call returns, with one reload where nginx must know of it and none
-// where it need not.
+// TestReconfigure checks that a change is in effect when Reconfigure returns. Only a change of nginx.conf may cause a reload.
+// In the expectations, "a" and "b" are Ingresses, and a "push" is an update of the routes without a reload.
 func TestReconfigure(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -48,7 +48,8 @@ func TestReconfigure(t *testing.T) {
 	})
 }
 
-// TestReconfigureRefused: what nginx does not take, or does not come up with, is taken back whole; so is what cannot be rendered.
+// TestReconfigureRefused checks that a change is rolled back completely if nginx -t rejects it, if nginx fails to load it, or if
+// nginx.conf cannot be rendered.
 func TestReconfigureRefused(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -75,7 +76,7 @@ func TestReconfigureRefused(t *testing.T) {
 	})
 }
 
-// TestReconfigurePending: with a proxy that is away the change is in force in the loop, and reaches the proxy when that is back.
+// If nginx is not running, Reconfigure returns ErrPending, and the loop keeps the change to apply it later.
 func TestReconfigurePending(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.nginx.external = true
@@ -91,7 +92,7 @@ func TestReconfigurePending(t *testing.T) {
 	})
 }
 
-// TestReconfigureBeforeTheSource: nothing is applied, and the first pass goes by the change.
+// A change before the Kubernetes objects have been read must be part of the first nginx.conf.
 func TestReconfigureBeforeTheSource(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.start()
@@ -117,4 +118,4 @@ func TestReconfigureOfALoopThatDoesNotRun(t *testing.T) {
 	})
 }
 
-var _ Builder = (*compose.Builder)(nil) // what Renew makes can be handed in
+var _ Builder = (*compose.Builder)(nil)

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// notebook writes down reloads, and what happens to hosts.
+// fakeRecorder records one line per reload of nginx, with its reasons. For each virtual host that a push changes, it records the
+// revision, the name, and whether the host has a version before and after the push.
 type notebook struct {
 	mu    sync.Mutex // guards lines
 	lines []string
@@ -30,6 +31,8 @@ func (n *notebook) Pushed(_ uint64, p Push) {
 	}
 }
 
+// The test replaces Ingress "a" with "b", restarts the daemon, and replaces "b" with "c".
+// The recorder must get the old version of "b", although the new daemon never built it.
 func TestTheWitnessGetsOldBodiesAlsoAfterARestart(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		var n notebook

@@ -28,7 +28,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// The size that the budgets of docs/performance.md are for.
+// These constants describe the cluster size to which the performance budgets in docs/performance.md apply.
 const (
 	scaleIngresses           = 10_000
 	scalePaths               = 5
@@ -36,7 +36,7 @@ const (
 	scaleEndpointsPerService = 10
 )
 
-// sink is a control socket that acknowledges every push: the proxy's work is not what is measured.
+// discardingControl acknowledges each update (push) for nginx without storing it, so that the benchmarks measure only the daemon.
 type sink struct{ session }
 
 func (s sink) Push(_ context.Context, p luapush.Push) (uint64, error) {
@@ -46,8 +46,9 @@ func (s sink) Push(_ context.Context, p luapush.Push) (uint64, error) {
 	return p.Revision, nil
 }
 
-// BenchmarkOneIngress has the loop follow one changed Ingress of 10,000, with the real build, encoder, plan and state log
-// (budget with the source's work: 20 ms of CPU). cpu-ms/op holds the collector's work, too; live-MiB is the heap that is left after a collection.
+// BenchmarkOneIngress measures applying one changed Ingress out of 10,000, with the real builder, encoder, plan and state log.
+// The budget is 20 ms of CPU, which must also cover reading the change from the cluster. cpu-ms/op includes garbage collection.
+// live-MiB is the heap size after a collection.
 func BenchmarkOneIngress(b *testing.B) {
 	ctx := b.Context()
 	w, loop := serveSite(b, bigSite(b, scaleIngresses))
@@ -61,7 +62,7 @@ func BenchmarkOneIngress(b *testing.B) {
 	for ; b.Loop(); n++ {
 		next := *w.source.snap
 		next.Ingresses = slices.Clone(next.Ingresses)
-		i := n * 7919 % scaleIngresses
+		i := n * 7919 % scaleIngresses // a prime stride spreads the changes over the list
 		next.Ingresses[i] = bigIngress(i, fmt.Sprintf("/turn-%d", n))
 		w.source.snap = &next
 		if err := loop.run(ctx, time.Now()); err != nil {
@@ -91,8 +92,8 @@ func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 	const (
 		smallSite = 400 // Ingresses
 		largeSite = 2400
-		// The trees of internal/sorted are a few levels deeper, and the race detector drops pooled objects at random. A list with a pointer
-		// for each Service would take 8,000 bytes more.
+		// These tolerances cover the deeper trees of internal/sorted, and pooled objects that the race detector drops at random.
+		// They still catch copying a list with one pointer per Service, which would add 8,000 bytes.
 		spareBytes   = 4000
 		spareObjects = 50
 	)
@@ -137,7 +138,7 @@ func (w *world) toggleEndpoint(service int) {
 	w.source.snap = &next
 }
 
-// withFeatures adds what makes other lists grow with a real site: health checks, Secrets with passwords, and warnings.
+// withFeatures adds health checks, password Secrets and warnings, so that their lists also grow with the size of the cluster.
 func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	for _, service := range site.Services {
@@ -229,7 +230,8 @@ func processCPU(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// bigSite makes Ingresses of five paths. Two of them share a Service of ten endpoints, and every other one has a certificate.
+// bigSite returns the objects of a large cluster. Each Ingress has five paths. Every two Ingresses share a Service with ten endpoints,
+// and every second Ingress has a certificate.
 func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 	b.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -296,7 +298,7 @@ func bigSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
 	}
 	for e := range scaleEndpointsPerService {
-		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) //nolint:gosec // as intended
+		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) //nolint:gosec // the conversions split i into bytes
 		s.Endpoints = append(s.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address}, Ready: true, Serving: true})
 	}
 	return s

@@ -17,15 +17,19 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// body is what the proxy holds under a pointer.
+// These tests cover the background search for profiles that `nginx -t` rejects. A profile is a route's set of settings in nginx.conf.
+// The tests list Ingresses by name, and then the expected events: "reload", or "push" for an update without a reload.
+// "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
+//
+// objectJSON returns the fake nginx's version of an object such as "host/b", or "".
 func (w *world) body(pointer string) string {
 	w.nginx.mu.Lock()
 	defer w.nginx.mu.Unlock()
 	return w.nginx.dict.bodies[w.nginx.dict.pointers[pointer]]
 }
 
-// searching is a world that serves a and b, when b asks for a profile that nginx refuses and for another Service, and c
-// comes with a good one. Each run of nginx -t takes a second.
+// prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile
+// and a different Service. If c is added, it has a valid new profile. Each nginx -t takes one second.
 func searching(w *world) (refused string) {
 	w.builder.upstreams = map[string]string{"a": "one", "b": "two"}
 	w.serve("a*1 b*1")
@@ -37,8 +41,7 @@ func searching(w *world) (refused string) {
 	return refused
 }
 
-// While nginx -t is run to find who is at fault, endpoints change at once. Hosts that need what nginx.conf lacks stay as they
-// were, with all that they refer to.
+// During a search, endpoint changes are pushed immediately. A host that needs a new profile keeps its old version and its old upstream.
 func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		bad := searching(w)
@@ -60,7 +63,7 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 			t.Errorf("rejected before the end: %v", w.builder.refusals())
 		}
 		w.wait(10 * time.Second)
-		// The search ends with a verdict on b; c's profile came later and is good.
+		// The search has rejected b's profile. c's profile was added later and is valid, so nginx is reloaded for it.
 		w.want("a b c", "reload", "push")
 		if d := cmp.Diff(map[string]string{bad: "invalid size"}, w.builder.refusals()); d != "" {
 			t.Error(d)
@@ -75,7 +78,8 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	})
 }
 
-// A host that gains access control does not stay open until the search ends.
+// New access control must take effect immediately, even on a host whose profile is still being tested.
+// Each map key is text that must then appear in the host's JSON.
 func TestGuardsDoNotWaitForASearch(t *testing.T) {
 	for want, guard := range map[string]func(*model.Host){
 		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
@@ -101,7 +105,7 @@ func TestGuardsDoNotWaitForASearch(t *testing.T) {
 	}
 }
 
-// Twenty objects at once: each is found, and none holds the others up.
+// Twenty faulty profiles appear at once. The search must find all of them, without delaying the new Ingress b.
 func TestManyProfilesAreRefused(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")
@@ -128,7 +132,7 @@ func TestManyProfilesAreRefused(t *testing.T) {
 	})
 }
 
-// What needs a reload for another reason gets it at once, without the new profiles.
+// A reload for a global setting happens immediately, and leaves out the untested profiles.
 func TestReloadsGoOnWhileProfilesAreSearched(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		searching(w)
@@ -145,8 +149,7 @@ func TestReloadsGoOnWhileProfilesAreSearched(t *testing.T) {
 	})
 }
 
-// A daemon that is upgraded knows nothing of what was rejected: its Lua files are loaded, and pushes go on, before that is
-// found again.
+// An upgraded daemon has forgotten the rejected profile and searches again. It must load its new Lua code and push changes meanwhile.
 func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		bad := searching(w)
@@ -172,7 +175,7 @@ func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
 	})
 }
 
-// The proxy is gone and comes back while nginx -t is run; then the daemon ends.
+// A search must survive a restart of nginx, and must be cancelled when the daemon stops.
 func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		bad := searching(w)
@@ -187,11 +190,11 @@ func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 		w.builder.profiles["b"] = special(model.Body256M, false)
 		w.change(func(n *fakeNginx) { n.refuse["256m"] = "invalid size" })
 		w.follow("a*4 b*1", "push")
-		w.stop() // returns though a search is under way; no goroutine stays
+		w.stop() // a second search is running; its goroutine must not leak
 	})
 }
 
-// Where nobody is at fault alone nothing is left out, and nginx -t is not run over and over.
+// If two profiles fail only in combination, neither is rejected. The loop reports the error, and backs off before testing again.
 func TestNoProfileIsAtFault(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a big-16m")
@@ -215,7 +218,7 @@ func TestNoProfileIsAtFault(t *testing.T) {
 	})
 }
 
-// A bad profile comes before the one before it is found, again and again: nobody else waits for an end of that.
+// New faulty profiles arrive faster than the searches finish. The valid profile of the Ingress "good" must still get loaded.
 func TestBadProfilesKeepComing(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		const n = 40

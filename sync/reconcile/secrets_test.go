@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fakeSecrets knows of a Secret once it was told to.
+// fakeSecrets simulates fetching Secrets on demand. A fetch stays pending until the test calls finishFetch.
 type fakeSecrets struct {
 	mu     sync.Mutex
 	wanted []snapshot.Key
@@ -32,7 +32,7 @@ func (s *fakeSecrets) learn(names ...string) {
 	}
 }
 
-// secretBuilder wants a Secret of the name of each Ingress.
+// secretBuilder makes each Ingress reference a Secret of the same name.
 type secretBuilder struct{ *fakeBuilder }
 
 func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
@@ -43,8 +43,8 @@ func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resul
 	return r
 }
 
-// TestAPassWaitsForSecrets: a Secret that is named for the first time is read before anything is told of its lack, at the
-// start and later; where it cannot be read nobody waits for ever, and not twice.
+// TestAPassWaitsForSecrets checks that the loop applies nothing while a newly referenced Secret is being fetched, so that the Secret
+// is not reported as missing. The expectations list the Ingresses that nginx serves, and then any reload or push of routes.
 func TestAPassWaitsForSecrets(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		s := &fakeSecrets{}
@@ -58,18 +58,18 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		if !slices.Equal(s.wanted, []snapshot.Key{{Name: "a"}}) {
 			t.Errorf("wanted %v", s.wanted)
 		}
-		// A new one holds back everything, for a moment.
+		// The loop also waits for a Secret that is added later.
 		w.source.set("a", "b")
 		w.wait(secretTimeout / 2)
 		w.want("a")
 		s.learn("b")
 		w.follow("a b", "push")
-		// One that is never read.
+		// If a fetch never finishes, the wait ends after secretTimeout.
 		w.source.set("a", "b", "c")
 		w.wait(secretTimeout / 2)
 		w.want("a b")
 		w.wait(secretTimeout)
 		w.want("a b c", "push")
-		w.follow("a b c*1", "push")
+		w.follow("a b c*1", "push") // an edit of c does not wait a second time
 	})
 }
