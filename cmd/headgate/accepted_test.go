@@ -14,7 +14,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// configuredHost has a configuration file, and a state folder for the copy that the daemon accepted last.
+// configuredHost is a fixture for testing how headgate starts with an invalid configuration file. The daemon stores a copy of the last
+// valid ("accepted") configuration in its state directory, and all processes fall back to that copy.
 type configuredHost struct {
 	t           *testing.T
 	dir, file   string
@@ -22,6 +23,7 @@ type configuredHost struct {
 	errorOutput *bytes.Buffer
 }
 
+// These fragments are combined into configuration files. A valid file needs a source of Kubernetes objects, such as standalone mode.
 const (
 	withSource = "standalone: true\n"
 	withVIP    = "vip: {interface: eth0, addresses: [192.0.2.10]}\n"
@@ -105,6 +107,8 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	}
 }
 
+// The unprivileged daemon can write the accepted copy. The privileged process that manages virtual IPs (VIPs) must therefore never run
+// a hook from that copy. Once root has saved its own copy, the process takes both addresses and hooks from root's copy.
 func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 	vip := func(address, hook string) string {
 		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"
@@ -117,6 +121,8 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// expectFallback breaks the configuration file and checks the address and hook with which the VIP process would start. wantFault is
+	// the key that must be reported as untrusted, or "" if nothing may be reported.
 	startsWith := func(address, hook, wantFault string) {
 		t.Helper()
 		for _, broken := range []string{withTypo, ""} {

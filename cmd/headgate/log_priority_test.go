@@ -13,6 +13,9 @@ import (
 	"headgate/config"
 )
 
+// When the output goes to the systemd journal, each line must start with its syslog priority: <7> for debug, <6> for info, <4> for a
+// warning and <3> for an error. systemd identifies the journal by its device and inode numbers in JOURNAL_STREAM, so a plain file can
+// stand in for it.
 func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 	for _, format := range []config.LogFormat{config.Text, config.JSON} {
 		journal, err := os.Create(filepath.Join(t.TempDir(), "journal"))
@@ -45,6 +48,7 @@ func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 		for line := range strings.Lines(string(text)) {
 			starts = append(starts, line[:3])
 		}
+		// The first line starts with "headgate" and has no priority, because JOURNAL_STREAM did not match the file yet.
 		if want := []string{"hea", "<7>", "<6>", "<4>", "<3>", "<3>", "<3>"}; !slices.Equal(starts, want) {
 			t.Errorf("%s: the lines start with %q, want %q", format, starts, want)
 		}

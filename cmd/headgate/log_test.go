@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// Earlier releases logged the name of a component under the key "room". Log lines carry that key next to "component", so that existing
+// log queries keep working.
 func TestLogsKeepTheReleasedKeyOfTheComponent(t *testing.T) {
 	var out strings.Builder
 	slog.New(withRoom{slog.NewTextHandler(&out, nil)}).With("vip", "web").With("component", "speaker").Info("started")

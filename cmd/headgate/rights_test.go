@@ -10,9 +10,10 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// TestWhose: root stays root where nobody else can leave anything, and where nobody else could do the work.
+// A daemon that is started as root switches to the user who owns both its runtime directory and its state directory. In the other
+// cases below it stays root, because no single unprivileged user could write to both directories.
 func TestWhose(t *testing.T) {
-	needs.OrSkip(t, needs.Root()) // only root may become somebody else
+	needs.OrSkip(t, needs.Root()) // only root can change the owner of a directory
 	const somebody = 4711
 	folder := func(uid int) string {
 		dir := t.TempDir()
@@ -21,6 +22,7 @@ func TestWhose(t *testing.T) {
 		}
 		return dir
 	}
+	// The name of each case says who owns the two directories, or that a directory does not exist yet.
 	for name, c := range map[string]struct {
 		run, state string
 		want       int

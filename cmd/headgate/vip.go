@@ -19,6 +19,8 @@ import (
 	"headgate/ops/acceptedconfig"
 )
 
+// newVIP returns the command `headgate vip`. A VIP is a virtual IP address that moves between edge hosts. The subcommand `run` is the
+// long-running "VIP process" that manages these addresses. Most other subcommands are clients of that process.
 func newVIP() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "vip",
@@ -35,7 +37,7 @@ A VIP is configured in headgate.yaml:
 		RunE: needSubcommand,
 	}
 	formerImport := newMigrateKeepalived()
-	// Its name in release 0.2.
+	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
 	formerImport.Use = "import FILE"
 	formerImport.Hidden = true
 	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), formerImport)
@@ -69,7 +71,9 @@ Exit codes:
 	return cmd
 }
 
-// vipConfig is Loader.ForStart for the VIP process. fault names the keys of the last accepted configuration that it must not trust.
+// loadVIPConfig loads the configuration for the VIP process. If the configuration file is invalid, fileErr says why, and c is the last
+// configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
+// trusted. The message in fault names the keys that were ignored for this reason.
 func vipConfig(cmd *cobra.Command) (c config.Config, fault string, refused, err error) {
 	if c, refused, err = configLoader(cmd).ForStart(config.NoSource); refused != nil {
 		c, fault = configLoader(cmd).TrustedByVIP(c)
@@ -77,6 +81,8 @@ func vipConfig(cmd *cobra.Command) (c config.Config, fault string, refused, err 
 	return c, fault, refused, err
 }
 
+// runVIP runs the VIP process until the context ends. If the process asks for a restart, runVIP loads the configuration again and
+// starts a new instance.
 func runVIP(cmd *cobra.Command, _ []string) error {
 	c, fault, refused, err := vipConfig(cmd)
 	if err != nil {
@@ -162,9 +168,10 @@ Exit codes:
 	return cmd
 }
 
-// clearScreen is ECMA-48: cursor home, erase all.
+// clearScreen holds two terminal escape sequences (ECMA-48): move the cursor to the top left, and erase the screen.
 const clearScreen = "\x1b[H\x1b[2J"
 
+// watchVIP prints the status of the VIP process every second until the command is interrupted.
 func watchVIP(cmd *cobra.Command, paths vipclient.Paths, as output) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -224,7 +231,7 @@ until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP p
 	}, "release")
 }
 
-// named requires exactly one argument for each name.
+// requireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.
 func named(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -234,7 +241,7 @@ func named(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// sendVIPCommand sends a command to the VIP process and prints the answer.
+// sendVIPCommand sends a command, such as "move", to the VIP process and prints the response.
 func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclient.Order) error {
 	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, o)
 	if errors.Is(err, vipclient.ErrRefused) {
@@ -247,7 +254,8 @@ func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclien
 	return err
 }
 
-// vipCommand completes a command that the VIP process carries out. Its optional arguments are VIP and HOST.
+// forwardToVIPProcess sets up cmd to send the named command to the VIP process. The first argument of cmd, if present, is the VIP, and
+// the second is the target host.
 func vipCommand(cmd *cobra.Command, name string) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := runningConfig(cmd)

@@ -7,6 +7,8 @@ import (
 	"headgate/daemon/vipd"
 )
 
+// newVIPConfigured returns the command `headgate vip configured`. Its exit code tells a systemd unit whether this host has a virtual
+// IP address (VIP).
 func newVIPConfigured() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "configured",
@@ -21,8 +23,9 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := loadConfig(cmd, config.NoSource)
 			if err != nil {
-				// systemd would retry a failed condition forever, and count a skipped one as success. Only the main process can
-				// fail a unit for good (RestartPreventExitStatus= in systemd.service(5)).
+				// Exit with 0 for an invalid configuration, so that systemd starts the unit's main process, which reports the error. If this
+				// ExecCondition failed, systemd would either restart the unit forever or skip it silently, depending on the exit code. Only the
+				// main process can fail a unit permanently (see RestartPreventExitStatus= in systemd.service(5)).
 				return nil //nolint:nilerr // see above
 			}
 			if !c.SharesAddresses() {

@@ -7,6 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// newVIPSaveConfig returns the command `headgate vip save-config`. It saves a fallback configuration for the VIP process, the
+// privileged process that manages the virtual IP addresses.
 func newVIPSaveConfig() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save-config",
@@ -23,12 +25,13 @@ The units run this command when they start or reload. It changes nothing while t
 	return cmd
 }
 
-// refreshRootsCopy brings an existing copy up to date after root has reloaded the configuration.
+// refreshRootCopy updates the file that `vip save-config` wrote, after a reload of the configuration. It does nothing unless the file
+// exists and the current user is root.
 func refreshRootsCopy(cmd *cobra.Command) {
 	if _, err := os.Stat(configLoader(cmd).RootCopyPath()); err != nil || os.Geteuid() != 0 {
 		return
 	}
 	if err := configLoader(cmd).SaveRootCopy(); err != nil {
-		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: %v\n", err) // the reload itself is done
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: %v\n", err) // only a warning, because the reload has succeeded
 	}
 }

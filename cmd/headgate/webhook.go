@@ -24,6 +24,8 @@ Exit codes:
   1  the API server could not call the webhook, or the cluster cannot be read or written
   3  invalid usage or configuration`
 
+// webhookFlags holds the flags of the `headgate webhook` subcommands, which manage the registration of headgate's Kubernetes admission
+// webhook.
 type webhookFlags struct {
 	kubeconfig, address, policy string
 	print                       bool
@@ -47,7 +49,7 @@ administrator's kubeconfig, which they find as kubectl does, and can run on any 
 	return cmd
 }
 
-// command adds what all subcommands have in common.
+// setUpCommand adds the flags that all webhook subcommands share, and makes cmd load the configuration before it calls run.
 func (f *webhookFlags) command(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -62,6 +64,7 @@ func (f *webhookFlags) command(cmd *cobra.Command, run func(*cobra.Command, conf
 	return cmd
 }
 
+// addProbeFlags adds --wait and --output to a subcommand that tests whether the API server can reach the webhook.
 func (f *webhookFlags) probeFlags(cmd *cobra.Command, wait time.Duration) *cobra.Command {
 	f.output = textOutput
 	cmd.Flags().DurationVar(&f.wait, "wait", wait, "how long to wait for the webhook to answer")
@@ -70,7 +73,7 @@ func (f *webhookFlags) probeFlags(cmd *cobra.Command, wait time.Duration) *cobra
 }
 
 func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
-	name, _ := config.ParseKey(c.Webhook.Secret) // config has checked it
+	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
 	return cluster, failed(err)
 }
@@ -99,6 +102,8 @@ controller. install sets Fail only after the webhook has responded.
 	return f.probeFlags(cmd, 15*time.Second)
 }
 
+// install registers the webhook. An unreachable webhook with the failure policy Fail would block changes in the whole cluster. A new
+// registration therefore starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
 func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	policy := webhooksetup.Policy(f.policy)
 	if policy != "" && policy != webhooksetup.Ignore && policy != webhooksetup.Fail {
@@ -126,7 +131,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	first := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	policy = cmp.Or(policy, first)
-	if policy == webhooksetup.Ignore || fresh || address != keys.Address { // new keys and a new address have not answered yet
+	if policy == webhooksetup.Ignore || fresh || address != keys.Address { // new keys or a new address are still untested
 		first = webhooksetup.Ignore
 	}
 	keys.Address = address
@@ -141,7 +146,9 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	return f.report(cmd, status, err)
 }
 
-// newKeys returns an error with an exit code.
+// newKeys generates the CA and the secret URL path for a new registration. The webhook's address is --address or else webhook.listen.
+// If webhook.listen is a wildcard such as 0.0.0.0:9443, the first virtual IP is used with that port. A returned error already carries
+// its exit code.
 func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	address := f.address
 	if listen, on := c.Webhook.Address(); address == "" && on {
@@ -162,7 +169,7 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	if err != nil {
 		return err
 	}
-	name, _ := config.ParseKey(c.Webhook.Secret) // config has checked it
+	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
 	return printAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
@@ -179,6 +186,7 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	})
 }
 
+// printStatus prints the status of the webhook, unless err is set. The command fails if the status reports a problem.
 func (f *webhookFlags) report(cmd *cobra.Command, s webhooksetup.Status, err error) error {
 	if err != nil {
 		return failed(err)

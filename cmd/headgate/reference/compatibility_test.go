@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// testBodies returns the text of every test function in the repository, by name.
+// readTestSources returns the source code of the test functions in the directories listed below, keyed by function name. Tests of the
+// same name in different packages are concatenated.
 func testBodies(t *testing.T) map[string]string {
 	t.Helper()
 	bodies := map[string]string{}
@@ -36,8 +37,11 @@ func testBodies(t *testing.T) map[string]string {
 	return bodies
 }
 
+// The page about compatibility with ingress-nginx names a test for each feature. That test must exist. For a supported ConfigMap key,
+// the test must also mention the key.
 func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 	tests := testBodies(t)
+	// The pattern captures the first cell (the feature) and the last cell (the test) of each table row.
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` .* \\| (\\S*) \\|$").FindAllStringSubmatch(compatibility(), -1)
 	if len(rows) < 400 {
 		t.Fatalf("only %d rows", len(rows))
@@ -54,7 +58,7 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 	}
 }
 
-// TestKnowsIngressNginx counts the names of ingress-nginx v1.15: 136 and two older spellings.
+// ingress-nginx v1.15 has 136 annotations and two older spellings. Each needs a "proof", which is its entry on the compatibility page.
 func TestKnowsIngressNginx(t *testing.T) {
 	count := 0
 	for _, a := range all.Annotations() {

@@ -13,7 +13,8 @@ A condition is something that needs attention on a running host. [The health of 
 conditions are shown. Use the codes in scripts and alerts, because the messages may change.
 `
 
-// conditions returns the page that lists the catalog of package health.
+// renderConditionsPage returns the Markdown page that lists every health condition. The conditions that make `headgate status` fail
+// have a table of their own.
 func conditions() string {
 	const header = "\n| code | severity | meaning | remedy |\n|---|---|---|---|\n"
 	var degrading, others strings.Builder
@@ -23,6 +24,7 @@ func conditions() string {
 			table = &degrading
 		}
 		meaning := kind.Meaning
+		// The grade is the health rating by which hosts decide who owns a virtual IP. A fact is one input of that rating.
 		if kind.GradeFact != "" {
 			meaning += " It can lower the grade with the fact `" + kind.GradeFact + "`."
 		}

@@ -8,13 +8,16 @@ import (
 	converted "headgate/migrate/products"
 )
 
-// howto finds the links of the tables that name a how-to without its folder.
+// howtoLink matches a Markdown link to a bare file name, such as "](authentication.md". The conversion tables link to how-to guides in
+// this way, so the generated page has to add their directory.
 var howto = regexp.MustCompile(`\]\(([\w-]+\.md)`)
 
-// conversions has the table of each product that `headgate migrate` converts.
+// renderConversionsPage returns a Markdown page with one table for each gateway product that `headgate migrate` supports. A row shows
+// what one setting of that product is converted to.
 func conversions() string {
 	text := "# What `headgate migrate` converts\n\nA field that is not listed here is reported, and closes its routes if it may restrict access. " +
 		"[The how-to](../howto/from-other-gateways.md) has the steps.\n"
+	// The first pair keeps a pipe that is already escaped from being escaped twice.
 	cell := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace
 	for _, p := range converted.All() {
 		text += fmt.Sprintf("\n## %s\n\n| from | to | note |\n|---|---|---|\n", p.Name)

@@ -8,7 +8,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// productsText has ' for `.
+// productsTemplate is the Markdown page about access control settings of other gateway products. To "close" a route means to fail
+// closed: headgate rejects its requests.
+//
+// A raw string cannot contain backticks, so the template uses single quotes, which renderProductsPage replaces. Each %s stands for the
+// rows of a table.
 const productsText = `# Access control of other products
 
 headgate does not enforce the annotations and policies on this page. So that nothing becomes public in a migration, it closes what they
@@ -19,12 +23,14 @@ protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as 
 | an Ingress | its paths: 503. A canary gets no requests |
 | an HTTPRoute or GRPCRoute | its rules, or the one that 'sectionName' names: 500 (gRPC: 'UNAVAILABLE'). If no rule has that name, all |
 | a TCPRoute, TLSRoute or UDPRoute | its connections are refused |
-| a Gateway (also in 'spec.infrastructure') or ListenerSet | the routes on its listeners, or on the one that 'sectionName' names. A Gateway includes its ListenerSets |
+| a Gateway (also in 'spec.infrastructure') or ListenerSet | ` +
+	`the routes on its listeners, or on the one that 'sectionName' names. A Gateway includes its ListenerSets |
 | a Service | that backend of Ingresses and routes |
 
 ## Open the paths again
 
-1. Restrict access with headgate: [authentication](../howto/authentication.md) or 'allowlist-source-range' on an Ingress, an 'ExternalAuth' filter on a route.
+1. Restrict access with headgate: [authentication](../howto/authentication.md) or 'allowlist-source-range' on an Ingress, ` +
+	`an 'ExternalAuth' filter on a route.
 2. Remove the annotation or policy of the other product. If that product still serves the object, accept the risk instead.
 
 If you cannot edit the objects, [map their access control to an EdgePolicy](adoption.md#replace-foreign-access-control) in headgate.yaml.
@@ -33,20 +39,25 @@ If you cannot edit the objects, [map their access control to an EdgePolicy](adop
 
 | to accept the risk for | write |
 |---|---|
-| one object | the annotation 'headgate.io/ignore-foreign-access-control: "true"' on the object that has the annotation or is the target, or on the policy |
+| one object | the annotation 'headgate.io/ignore-foreign-access-control: "true"' ` +
+	`on the object that has the annotation or is the target, or on the policy |
 | all objects | 'ignoreForeignAccessControl: true' in headgate.yaml |
-| what an EdgePolicy has replaced | 'headgate.io/replaces: SecurityPolicy/login, Service/web' on the route or Gateway, for objects of its namespace. It leaves no warning |
+| what an EdgePolicy has replaced | 'headgate.io/replaces: SecurityPolicy/login, Service/web' ` +
+	`on the route or Gateway, for objects of its namespace. It leaves no warning |
 
 A warning remains. On an Ingress or route, the annotation also covers the Services of its namespace, but never its Gateway.
 Neither covers 'headgate.io/policies': a policy that is missing always closes.
 
 ## Annotations
 
-These close nothing: an empty value, an allow-list with '0.0.0.0/0', a snippet of nginx that restricts nothing, and an annotation that the Ingress
-also has, with the same value, under 'annotationsPrefix'. That prefix and the [typed annotations](annotations.md) are served on Ingresses only: on a route or
+These close nothing: an empty value, an allow-list with '0.0.0.0/0', a snippet of nginx that restricts nothing, ` +
+	`and an annotation that the Ingress
+also has, with the same value, under 'annotationsPrefix'. ` +
+	`That prefix and the [typed annotations](annotations.md) are served on Ingresses only: on a route or
 Gateway, those that restrict access close it.
 
-An annotation that selects a private entry point or load balancer, or redirects, is only a warning: **the backend is served on the addresses of headgate**.
+An annotation that selects a private entry point or load balancer, or redirects, is only a warning: ` +
+	`**the backend is served on the addresses of headgate**.
 The exception are Traefik's entry points in [an adopted class](adoption.md#replace-foreign-access-control), which close.
 Annotations and kinds that this page does not list close nothing.
 
@@ -55,10 +66,12 @@ Annotations and kinds that this page does not list close nothing.
 %s
 ## Policies
 
-A policy counts by 'targetRef', 'targetRefs' and 'targetSelectors', in any API version, and only within its own namespace. One that selects workloads,
+A policy counts by 'targetRef', 'targetRefs' and 'targetSelectors', in any API version, and only within its own namespace. ` +
+	`One that selects workloads,
 or targets a Service of a mesh, closes nothing, unless its selector names a Gateway by the label 'gateway.networking.k8s.io/gateway-name' or
 'istio.io/gateway-name'. One that only tunes, such as a BackendTrafficPolicy or a SecurityPolicy with nothing but 'cors', is a
-warning. Code that headgate cannot judge, such as Lua or Wasm, counts as a restriction. A manifest with a mistake closes the targets that can be read.
+warning. Code that headgate cannot judge, such as Lua or Wasm, counts as a restriction. ` +
+	`A manifest with a mistake closes the targets that can be read.
 
 | product | kinds |
 |---|---|
@@ -81,6 +94,7 @@ Ingresses and routes refer to these kinds by name, in an annotation or an 'Exten
 |---|---|
 %s`
 
+// renderProductsPage fills the three tables of productsTemplate with the products that headgate recognizes.
 func products() string {
 	code := func(words []string) string {
 		if len(words) == 0 || words[0] == "" {
@@ -99,11 +113,11 @@ func products() string {
 	return fmt.Sprintf(strings.ReplaceAll(productsText, "'", "`"), &ofAnnotations, &ofPolicies, &ofFilters)
 }
 
-// kindsRow returns the row of a table for one product, or "" if it has no such kinds.
+// formatKindsRow returns a table row with the Kubernetes kinds of one product, or "" if kinds is empty.
 func kindsRow(product string, kinds []snapshot.PolicyKind) string {
 	var names []string
 	for _, k := range kinds {
-		if !slices.Contains(names, k.Kind) { // Traefik has each kind in two groups
+		if !slices.Contains(names, k.Kind) { // Traefik has each kind in two API groups
 			names = append(names, k.Kind)
 		}
 	}

@@ -10,14 +10,17 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// Difference returns what the compatibility page says of an annotation, and whether ingress-nginx has it.
+// Difference describes how headgate's handling of an annotation differs from ingress-nginx. The text is empty if there is no
+// difference. known is false if ingress-nginx has no such annotation.
 func Difference(annotation string) (text string, known bool) {
 	p, found := proofOf(annotation)
 	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
 }
 
-// proofOf returns the first Proof that matches. There is none for an annotation that ingress-nginx does not have.
+// findProof returns the first filter.Proof that matches an annotation. A proof is an entry of the compatibility page: it names the
+// test that covers the annotation, and any difference from ingress-nginx. Annotations that only headgate has have no proof.
 func proofOf(annotation string) (_ filter.Proof, found bool) {
+	// An annotation that belongs to a request filter is looked up in that filter's proofs. All others are routing annotations.
 	proofs := routingProofs()
 	for _, kind := range all.Kinds() {
 		if slices.ContainsFunc(kind.Annotations, func(a annotations.Annotation) bool { return a.Name == annotation }) {
@@ -34,8 +37,9 @@ func proofOf(annotation string) (_ filter.Proof, found bool) {
 	return filter.Proof{}, false
 }
 
-// routingProofs cover annotations.OfRouting.
+// routingProofs returns the proofs for the annotations that belong to no request filter.
 func routingProofs() (proofs []filter.Proof) {
+	// Columns: annotation names or glob patterns separated by spaces, the test that covers them, and the difference from ingress-nginx.
 	for _, row := range [][3]string{
 		{"enable-rewrite-log http2-push-preload", "TestRegistry", filter.NoEffect},
 		{"preserve-trailing-slash", "TestGoldens", ""},

@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// tree is a small command line: cmd/headgate's own is package main.
+// newCommandTree returns a small command tree with one visible and one hidden command. The real tree is in package main, which cannot
+// be imported.
 func tree() *cobra.Command {
 	root := &cobra.Command{Use: "headgate", Long: "What it is."}
 	run := &cobra.Command{Use: "run", Short: "Run it", Long: "It runs.", Example: "  headgate run", Run: func(*cobra.Command, []string) {}}
@@ -52,6 +53,8 @@ func TestPagesHoldEveryEntryOfTheirList(t *testing.T) {
 	}
 }
 
+// The commands a and b share one description of --config and only refer to it. The command run has a different help text for the flag,
+// so it keeps its own description.
 func TestCommonFlagsAreDescribedOnce(t *testing.T) {
 	root := tree()
 	for _, name := range strings.Fields("a b") {
@@ -62,7 +65,7 @@ func TestCommonFlagsAreDescribedOnce(t *testing.T) {
 	cli := commandLine(root)
 	for text, want := range map[string]int{"the usual meaning": 1, "`--config`": 2, "configuration file": 1} {
 		if got := strings.Count(cli, text); got != want {
-			t.Errorf("%q stands %d times, want %d:\n%s", text, got, want, cli)
+			t.Errorf("%q appears %d times, want %d:\n%s", text, got, want, cli)
 		}
 	}
 }
@@ -79,7 +82,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestDefaultsOfAnnotations: where an annotation leaves it to a setting, the page reports that setting's default.
+// Some annotations document their default as "the setting NAME (VALUE)". VALUE must be the real default of that configuration key.
 func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
 	same := map[string]string{"on": "true", "0": "0s"}
@@ -98,7 +101,6 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	}
 }
 
-// TestTables: every row of a table has as many cells as its head.
 func TestTables(t *testing.T) {
 	for name, page := range Pages(tree()) {
 		columns := 0
@@ -118,7 +120,7 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestSamePagesEachTime: make generate must change nothing when nothing changed.
+// `make generate` must not change a page whose sources are unchanged.
 func TestSamePagesEachTime(t *testing.T) {
 	first, second := Pages(tree()), Pages(tree())
 	for name := range first {

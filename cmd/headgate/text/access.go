@@ -12,7 +12,8 @@ import (
 	"headgate/api/dashboard"
 )
 
-// LinkAdvice says how to open a link to the dashboard of a host from elsewhere.
+// LinkAdvice prints when a one-time login link to the dashboard expires, and how to open it on another machine: through the public URL
+// if there is one, or else through an SSH tunnel to host.
 func LinkAdvice(w io.Writer, l dashboard.Link, host string) error {
 	local, err := url.Parse(l.URL)
 	if err != nil {
@@ -26,7 +27,7 @@ func LinkAdvice(w io.Writer, l dashboard.Link, host string) error {
 	return err
 }
 
-// Credentials prints tokens and sessions.
+// Credentials prints a table of API tokens and login sessions.
 func Credentials(w io.Writer, list []auth.Credential) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tKIND\tROLE\tEXPIRES\tISSUED BY")

@@ -11,7 +11,8 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// Applied prints what a change to a manifest did.
+// Applied prints the result of applying, deleting or rolling back a manifest, which is a named and versioned set of Kubernetes
+// objects. The diff comes first, followed by a line such as "shop: applied (version 3)".
 func Applied(w io.Writer, r apply.Result) error {
 	if r.Diff != nil && (!r.Diff.Empty() || len(r.Diff.Notes) > 0) {
 		if err := Difference(w, *r.Diff); err != nil {
@@ -41,7 +42,7 @@ func changeOf(v manifeststore.Version) string {
 	return "applied"
 }
 
-// Versions prints manifests, or the history of one.
+// Versions prints a table of manifest versions. It is used both for the list of all manifests and for the history of one manifest.
 func Versions(w io.Writer, list []manifeststore.Version) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tVERSION\tOBJECTS\tCHANGE\tTIME\tBY")

@@ -11,9 +11,11 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// columnGap is the number of spaces between the columns of a table.
 const columnGap = 2
 
-// Upstreams prints a table of all upstreams.
+// Upstreams prints a table of all upstreams. An upstream is a group of backend endpoints ("peers") over which the proxy balances
+// requests. An endpoint is down if it fails its health check, and ejected if it is paused after failed requests.
 func Upstreams(w io.Writer, l backends.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(t, "UPSTREAM\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
@@ -75,7 +77,7 @@ func upstreamState(u luapush.UpstreamPeers) string {
 	return text
 }
 
-// peerState names the state of a peer: "up", or all that keeps it from being picked.
+// peerState returns "up", or every reason why the load balancer avoids the endpoint, such as "draining, down".
 func peerState(p luapush.PeerView) string {
 	var words []string
 	if p.Draining {

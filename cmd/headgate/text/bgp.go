@@ -13,10 +13,10 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// mostRoutes keeps the sessions on the screen.
+// maxPrintedRoutes limits the table of routes, so that the sessions above it do not scroll off the screen.
 const mostRoutes = 20
 
-// BGPStatus prints what is wrong first, then the sessions and the routes.
+// BGPStatus prints any BGP problems, then a table of the sessions and a table of the announced routes.
 func BGPStatus(w io.Writer, s vipclient.BGP) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	for _, problem := range s.Problems {

@@ -13,7 +13,7 @@ import (
 	"headgate/ops/certificates"
 )
 
-// Certificates prints a table, and below it what is wrong.
+// Certificates prints a table of TLS certificates, followed by their problems and notes. A row shows at most two host names.
 func Certificates(w io.Writer, list []certificates.Certificate) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	minute := func(t time.Time) string {
@@ -34,6 +34,7 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		if c.ID == certificates.Generated {
 			from = "generated"
 		}
+		// This ID marks a certificate that headgate obtained itself. If ACME still manages it, the next block overrides the origin.
 		if strings.HasPrefix(c.ID, claim.IssuedNamespace+"/") {
 			from = "stored, not renewed"
 		}
@@ -54,6 +55,7 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", admin.OneLine(names), from, admin.OneLine(cmp.Or(c.Issuer, "-")), minute(c.NotAfter), next)
 	}
 	for _, note := range notes {
+		// Replace control characters with spaces, so that a note cannot break the layout or send escape sequences to the terminal.
 		fmt.Fprintf(t, "\n%s\n", strings.Map(func(r rune) rune { return max(r, ' ') }, note))
 	}
 	if err := t.Flush(); err != nil {

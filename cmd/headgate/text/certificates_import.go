@@ -11,21 +11,21 @@ import (
 	"headgate/component/acme"
 )
 
-// ImportReport is the answer of `headgate certificates import`.
+// ImportReport is the result of `headgate certificates import`.
 type ImportReport struct {
 	Items []Import `json:"items"`
 }
 
-// Import is one certificate, or one input that could not be read.
+// Import is the result for one certificate, or for one input that could not be read.
 type Import struct {
-	// Source is the file. For acme.json, it also names the entry.
+	// Source is the name of the input file. For Traefik's acme.json, which holds many certificates, it also names the entry.
 	Source string `json:"source"`
 	// ImportResult is nil if there is an Error.
 	*acme.ImportResult
 	Error string `json:"error,omitempty"`
 }
 
-// Imports prints a table with a row for each host name, and below it the warnings and what was refused.
+// Imports prints a table with a row for each host name, followed by the warnings and the rejected inputs.
 func Imports(w io.Writer, report ImportReport) error {
 	var rows, notes bytes.Buffer
 	warned := map[string]bool{}

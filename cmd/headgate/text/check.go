@@ -8,7 +8,8 @@ import (
 	"headgate/ops/doctor"
 )
 
-// Checks prints the report of check or doctor. Failures are in capitals.
+// Checks prints the report of `headgate check` or `headgate doctor`: one line for each check, any suggested fix below it, and the
+// totals. Failures are marked in capitals so that they stand out.
 func Checks(w io.Writer, r doctor.Report) error {
 	var b strings.Builder
 	for _, l := range r.Lines {

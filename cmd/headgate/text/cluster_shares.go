@@ -7,7 +7,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// upstreamShares returns a text such as "blue 100%, green 0% (no endpoints)".
+// formatClusterShares describes how the traffic of one backend is split between Kubernetes clusters, for example "blue 100%, green 0%
+// (no endpoints)".
 func upstreamShares(shares []luapush.ClusterShare) string {
 	var parts []string
 	for _, s := range shares {
@@ -25,7 +26,8 @@ func upstreamShares(shares []luapush.ClusterShare) string {
 	return strings.Join(parts, ", ")
 }
 
-// addressInCluster returns "10.0.0.1:80 in blue", or only the address if there is one cluster.
+// addressInCluster returns a text such as "10.0.0.1:80 in blue". In a setup with a single cluster, the cluster name is empty and only
+// the address is returned.
 func addressInCluster(address, cluster string) string {
 	if cluster == "" {
 		return address

@@ -13,10 +13,13 @@ import (
 	"headgate/component/clusters"
 )
 
-// shownMissing is how many missing Services of one cluster the text lists.
+// maxPrintedMissing is the maximum number of missing Services that are listed for one cluster.
 const shownMissing = 10
 
-// Clusters prints a table of the clusters, followed by what is wrong.
+// Clusters prints a table of the Kubernetes clusters behind the gateway, followed by their problems.
+//
+// The "home" cluster supplies the routes, and the other clusters only add endpoints. A cluster's "share" is its percentage of the
+// traffic. A "shift" is a command that overrides the configured shares.
 func Clusters(w io.Writer, o clusters.Overview) error {
 	if len(o.Clusters) == 0 {
 		_, err := fmt.Fprintln(w, "the configuration lists no clusters: to serve several, add the key clusters to headgate.yaml")
@@ -50,7 +53,8 @@ func Clusters(w io.Writer, o clusters.Overview) error {
 	return p.write(w)
 }
 
-// ClustersShifted says first that the shift has happened, because the command can still exit with 1.
+// ClustersShifted prints the result of a shift. It confirms the shift before the table, because a problem can make the command exit
+// with 1 even though the new shares are active.
 func ClustersShifted(w io.Writer, o clusters.Overview) error {
 	partial := slices.ContainsFunc(o.Hosts, func(host clusters.Partner) bool { return host.Error != "" })
 	if _, err := fmt.Fprintf(w, "The new shares are in force%s.\n\n", choose(partial, " on this host, but NOT ON ALL HOSTS", "")); err != nil {
@@ -75,6 +79,7 @@ func apiServerState(c admin.Cluster) string {
 	return choose(c.Source.Healthy, "healthy", "UNHEALTHY")
 }
 
+// printShifts prints whether the shares come from the configuration or from a shift, and lists the namespaces with their own shares.
 func (p *page) clusterShifts(o clusters.Overview) {
 	if o.Shifted.IsZero() {
 		p.line("shares", "from headgate.yaml")
@@ -115,14 +120,14 @@ func (p *page) missingServices(label, cluster string, missing []clusters.Missing
 	}
 }
 
-// clusters prints nothing for an installation with one cluster.
+// printClusters prints the clusters section of `headgate status`. The section is empty for an installation with one cluster.
 func (p *statusPage) clusters(s admin.Status) {
 	for i, c := range s.Clusters {
 		partly := c.InUse && c.Weight == 0 && !c.Standby
 		p.line(choose(i == 0, "clusters", ""), "%s: %s%s, API server %s%s", clusterName(c), clusterShare(c),
 			choose(partly, " except in shifted namespaces", ""), apiServerState(c), p.since(c.Source.Since))
 		if c.InUse {
-			continue // the summary lists its problems
+			continue // the summary of the status already lists the problems of clusters in use
 		}
 		for _, problem := range c.Problems {
 			p.line("", "- %s", problem)

@@ -8,11 +8,12 @@ import (
 	"headgate/component/clusters/home"
 )
 
-// HomeChange prints the difference between two homes, then what would be lost, and the outcome last.
+// HomeChange prints the result of making another Kubernetes cluster the "home", the cluster from which the gateway reads its routes.
+// It prints how the two clusters differ, then anything that the switch would lose, and finally whether the switch was made.
 func HomeChange(w io.Writer, c home.Change) error {
 	var b strings.Builder
 	if c.Difference != nil {
-		_ = Difference(&b, *c.Difference) // a strings.Builder takes every write
+		_ = Difference(&b, *c.Difference) // writing to a strings.Builder cannot fail
 	}
 	for _, loss := range c.Losses {
 		fmt.Fprintf(&b, "LOSS %s: %s\n", loss.Kind, loss.Message)
