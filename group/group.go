@@ -1,5 +1,8 @@
-// Package group carries questions and answers between the daemons of a group, over the channel of their VIP processes. A message is a line
-// of JSON, which any release can extend, and then any bytes. docs/design/0045-one-group.md says what the daemons tell each other.
+// Package group sends requests and responses between the daemons of the edge hosts in a group. The messages travel over the
+// connections of the hosts' VIP processes (headgate-vip). Each feature has its own topic.
+//
+// A message is one line of JSON, to which later releases can add fields, followed by an optional binary body.
+// docs/design/0045-one-group.md describes what the daemons exchange.
 package group
 
 import (
@@ -16,18 +19,18 @@ import (
 	"headgate/internal/retry"
 )
 
-// MaxBodyBytes leaves room for the line of JSON.
+// MaxBodyBytes is the largest body of a message. It leaves 2 KiB of the transport's limit for the line of JSON.
 const MaxBodyBytes = gossip.MaxQueryBytes - 2<<10
 
-// Channel reaches the other hosts about one topic; vipclient.Group does.
+// Channel is the transport for one topic. vipclient.Group implements it.
 type Channel interface {
-	// Members are the other hosts that are alive.
+	// Members returns the names of the other hosts that are alive.
 	Members(ctx context.Context) ([]string, error)
-	// Ask returns gossip.ErrOlderRelease if the host does not know the topic.
+	// Ask sends a request to a host and returns its response. It returns gossip.ErrOlderRelease if the host does not know the topic.
 	Ask(ctx context.Context, host string, request []byte) ([]byte, error)
 }
 
-// Message is a question or an answer.
+// Message is a request or a response. Head and Error are encoded in the line of JSON, and Body follows that line.
 type Message[Head any] struct {
 	Head  Head   `json:"head"`
 	Error string `json:"error,omitempty"`
@@ -51,7 +54,7 @@ func decode[Head any](text []byte) (m Message[Head], err error) {
 	return m, nil
 }
 
-// Ask sends a question to a host, whose Handler answers it.
+// SendMessage sends a request to a host, and returns the response of that host's Handler. The response's Error becomes the returned error.
 func Ask[A, Q any](ctx context.Context, c Channel, host string, question Message[Q]) (Message[A], error) {
 	text, err := question.encode()
 	if err == nil {
@@ -67,7 +70,7 @@ func Ask[A, Q any](ctx context.Context, c Channel, host string, question Message
 	return answer, err
 }
 
-// Handler answers what the VIP process delivers.
+// Handler returns the HTTP handler to which the local VIP process delivers the requests of other hosts. It calls respond for each one.
 func Handler[A, Q any](answer func(context.Context, Message[Q]) Message[A]) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(r.Body, gossip.MaxQueryBytes))
@@ -82,15 +85,15 @@ func Handler[A, Q any](answer func(context.Context, Message[Q]) Message[A]) http
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		_, _ = w.Write(text) // the host asks again
+		_, _ = w.Write(text) // if this fails, the other host retries
 	})
 }
 
-// Backoff returns how long to leave a host alone after an error, given the pause after the error before it, or 0.
+// Backoff returns how long to wait before calling a host again after err. previous is the previous delay, or 0 after the first error.
 func Backoff(last time.Duration, err error) time.Duration {
 	const least, most = time.Second / 2, 10 * time.Second
 	if errors.Is(err, gossip.ErrOlderRelease) {
-		return 5 * time.Minute // it speaks first once it is upgraded
+		return 5 * time.Minute // no need to hurry: the host contacts us once it is upgraded
 	}
 	return retry.Backoff{Initial: least, Max: most}.Next(last)
 }

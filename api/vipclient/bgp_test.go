@@ -9,6 +9,8 @@ import (
 	"headgate/vip/speaker"
 )
 
+// Each case has the status of a running VIP process, the advertisement in the configuration file, and the command that must be
+// suggested to apply the file. New BGP peers need a reload. A change in how a virtual IP address (VIP) is announced needs a restart.
 func TestUnappliedBGP(t *testing.T) {
 	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
 	session := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
@@ -41,6 +43,7 @@ func TestUnappliedBGP(t *testing.T) {
 	}
 }
 
+// The file has a new peer and no VIP. Only a leftover BGP VIP needs a restart. Names that start with "services-" belong to address pools.
 func TestUnappliedBGPAfterAVIPIsRemoved(t *testing.T) {
 	file := config.Default()
 	file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "new", Address: "10.0.0.1", ASN: 2}}}

@@ -10,30 +10,32 @@ import (
 	"net/netip"
 )
 
-// HolderPath is where AskHolder posts.
+// HolderPath is the URL path at which the local VIP process (headgate-vip) accepts a request for the holder of a virtual IP address.
+// The holder is the edge host that currently has that address.
 const HolderPath = "/v1/holder"
 
-// HolderQuestion is the body of a request to HolderPath.
+// HolderRequest is the body of a request to HolderPath. Question is the payload for the holder's daemon.
 type HolderQuestion struct {
 	VIP      netip.Addr `json:"vip"`
 	Question []byte     `json:"question"`
 }
 
-// HolderAnswer is the answer to a HolderQuestion.
+// RelayResponse is the response to a request that the VIP process has passed to another host. Answer is the payload from that Host.
 type HolderAnswer struct {
 	Host   string `json:"host,omitempty"`
 	Answer []byte `json:"answer,omitempty"`
 	Error  string `json:"error,omitempty"`
 }
 
-// AskHolder has the VIP process pass a question of sync/status/programmed to the daemon of the host that holds a VIP. The answer is nil if
-// that is this host. The host is "" if no holder is known.
+// CallHolder sends a request to the daemon of the host that holds a VIP, and returns that host's name and response.
+// sync/status/programmed uses it to find out whether the holder has applied a Gateway.
+// The response is nil if this host is the holder itself. host is empty if no holder is known.
 func AskHolder(ctx context.Context, p Paths, vip netip.Addr, question []byte) (host string, answer []byte, err error) {
 	a, err := relay(ctx, p, HolderPath, HolderQuestion{vip, question})
 	return a.Host, a.Answer, err
 }
 
-// relay has the VIP process pass a question on.
+// relay posts a request to the local VIP process, which passes it to another host, and returns that host's response.
 func relay(ctx context.Context, p Paths, path string, question any) (a HolderAnswer, err error) {
 	body, err := json.Marshal(question)
 	if err != nil {

@@ -7,11 +7,12 @@ import (
 	"headgate/vip/floating"
 )
 
-// Hook is the state of vip.hook, which asks a hosting provider to route the VIPs to their owners.
+// Hook is the state of the script in the setting vip.hook. When a host becomes the owner of a virtual IP address (VIP), it runs that
+// script to make its hosting provider route the address to it.
 type Hook struct {
 	// TimeoutSeconds is vip.hookTimeout.
 	TimeoutSeconds float64 `json:"timeoutSeconds"`
-	// Assignments has an entry for each VIP that has an owner, except those of BGP.
+	// Assignments has the hook's progress for each VIP that has an owner. VIPs that are announced by BGP are not listed.
 	Assignments []floating.Assignment `json:"assignments"`
 }
 
@@ -34,7 +35,7 @@ func (s Status) assignments() []floating.Assignment {
 	return s.Hook.Assignments
 }
 
-// failingHooks lists the hooks that fail, on this host or on the owner of a VIP.
+// failingHooks returns a condition for each failing hook. A failure on another host is reported as a fault of that host.
 func (s Status) failingHooks() (list health.List) {
 	for _, a := range s.assignments() {
 		switch {
@@ -48,7 +49,7 @@ func (s Status) failingHooks() (list health.List) {
 	return list
 }
 
-// runningHooks lists the VIPs of this host whose hook has not finished yet.
+// runningHooks returns a condition for each VIP of this host whose hook has not finished yet.
 func (s Status) runningHooks() (list health.List) {
 	for _, a := range s.assignments() {
 		if a.Owner == string(s.Host) && a.State != floating.Assigned && a.State != floating.Failing {

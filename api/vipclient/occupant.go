@@ -7,7 +7,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// EdgeHostAt returns the name in the rejected heartbeats that came from a hardware address, or "". Nothing proves that name.
+// EdgeHostAt returns the name of the edge host with this MAC address, if this host has rejected heartbeats from it, for example
+// because of a wrong key. Otherwise it returns "". The name comes from the rejected heartbeats, so it is not authenticated.
 func (s Status) EdgeHostAt(hardware string) string {
 	for _, stranger := range slices.Backward(s.Strangers) {
 		if stranger.From == hardware && stranger.Claims != "" {
@@ -17,14 +18,16 @@ func (s Status) EdgeHostAt(hardware string) string {
 	return ""
 }
 
-// MissesHosts reports that this host may not hear all hosts in gossip.members.
+// MissesHosts reports whether this host may have lost contact with some of the hosts in gossip.members.
 func (s Status) MissesHosts() bool {
 	dead := func(m speaker.MemberStatus) bool { return !m.Alive }
 	return s.Gossip != nil && (len(s.Gossip.Conditions) > 0 || len(s.Members) == 0 || slices.ContainsFunc(s.Members, dead))
 }
 
-// occupant says who answers for an address, and what to do. Removing it there would be an outage if that is an edge host which a
-// firewall or a wrong key keeps out of the group.
+// describeOccupant returns a message about an occupant: another machine that replies to ARP or NDP for one of our virtual IP addresses.
+//
+// It advises removing the address from that machine only if all edge hosts are in contact. Otherwise the occupant may be the active
+// edge host, cut off by a firewall or a wrong key, and removing the address would cause an outage.
 func (s Status) occupant(hardware string) string {
 	if !s.MissesHosts() {
 		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", hardware)
@@ -35,7 +38,7 @@ func (s Status) occupant(hardware string) string {
 	return fmt.Sprintf("the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", hardware)
 }
 
-// OccupiedAddresses lists the service addresses that other machines have, by hardware address.
+// OccupiedAddresses returns the Service addresses that other machines are using, grouped by the MAC address of the machine.
 func (s Status) OccupiedAddresses() map[string][]string {
 	list := map[string][]string{}
 	for _, v := range s.VIPs {
@@ -46,7 +49,7 @@ func (s Status) OccupiedAddresses() map[string][]string {
 	return list
 }
 
-// OccupiedText says why addresses that another machine has are not served.
+// OccupiedText explains that the addresses are not served because the machine with this MAC address is using them.
 func (s Status) OccupiedText(hardware string, addresses ...string) string {
 	text := fmt.Sprintf("the service address %s is not served here: %s", slices.Min(addresses), s.occupant(hardware))
 	if len(addresses) > 1 {

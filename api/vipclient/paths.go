@@ -6,21 +6,24 @@ import (
 	"headgate/config"
 )
 
-// Paths are the files of the process.
+// Paths lists the files of the VIP process, which manages a host's virtual IP addresses (VIPs).
 type Paths struct {
-	Dir       string // below the runtime directory, 0750
-	Socket    string // of the admin API
-	Lock      string // held while the process lives
-	Addresses string // vip/addr's state: which addresses are ours
-	Flows     string // vip/drain's state: the addresses on the loopback
-	Loopback  string // vip/addr's state for the addresses of BGP
-	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
-	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
-	Keyring   string // the secrets after a rotation; in the state directory
-	Members   string // the gossip addresses of all hosts that have ever been members; likewise
-	Routes    string // the routes to pods; likewise
-	Services  string // the TCP and UDP services; likewise
-	Settings  string // the kernel settings that were changed for them; in Dir
+	// Dir is a folder in the runtime directory, with mode 0750. The following files are in it, so they do not survive a reboot.
+	Dir       string
+	Socket    string // the admin API
+	Lock      string // locked while the process runs
+	Addresses string // the VIPs that vip/addr has added to interfaces
+	Flows     string // the former VIPs that vip/drain keeps on the loopback interface for open connections
+	Loopback  string // the VIPs that vip/addr has added to the loopback interface for BGP
+	Keep      string // exists while no other host could take over; the cleanup command then leaves the VIPs in place
+	Drained   string // exists while the host is drained, so that a drain outlasts a restart of the process
+	Settings  string // the kernel settings that were changed in order to forward Services
+
+	// The following files are in the state directory, so they survive a reboot.
+	Keyring  string // the gossip keys after a key rotation
+	Members  string // the gossip addresses of all hosts that have ever been in the group
+	Routes   string // the routes to pods
+	Services string // the TCP and UDP Services
 }
 
 // PathsOf returns the paths for a configuration.

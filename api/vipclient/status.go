@@ -14,48 +14,50 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Status is what the process reports on itself; `headgate vip status -o json` prints it.
+// Status is the state of the VIP process, which manages a host's virtual IP addresses (VIPs), its routes to pods, and the kernel's
+// forwarding of TCP and UDP Services. `headgate vip status -o json` prints it.
 type Status struct {
 	Version   string    `json:"version"`
 	PID       int       `json:"pid"`
 	Started   time.Time `json:"started"`
 	Time      time.Time `json:"time"`
 	Scheduler string    `json:"scheduler"`
-	// Degraded says what keeps the VIPs from being as safe as they could be; empty when nothing does.
+	// Degraded has a message for each fault that affects the VIPs or their failover. It is empty if there is none.
 	Degraded []string `json:"degraded"`
 	// Conditions has the same entries with their codes. Read it through AllConditions, which also covers older releases.
 	Conditions health.List `json:"conditions,omitempty"`
 
 	speaker.Status
 
-	// Detectors report how each member is heard; empty when this host is alone, as are the next three.
+	// Detectors has the heartbeat statistics for each other host. This field and the next three are empty on a host without a group.
 	Detectors []heartbeat.MemberStatus `json:"detectors"`
-	Strangers []heartbeat.Stranger     `json:"strangers"` // whose packets are rejected
+	Strangers []heartbeat.Stranger     `json:"strangers"` // senders whose heartbeats are rejected
 	Gossip    *gossip.Status           `json:"gossip,omitempty"`
 	Flows     []Flow                   `json:"flows"` // the VIPs whose connections are being drained
-	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.
+	// DetectorStalls counts how often failure detection paused because this process itself had stalled.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
 	Routes         Routes  `json:"routes,omitzero"`
 	// Hook is nil without vip.hook.
 	Hook *Hook `json:"hook,omitempty"`
-	// Tunnel is nil unless a group announces addresses by BGP.
+	// Tunnel describes the tunnel over which hosts pass packets to each other. It is nil unless several hosts announce VIPs by BGP.
 	Tunnel *drain.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
 	Services *Services `json:"services,omitempty"`
-	// ControlPlane lists the endpoints behind vip.controlPlane.
+	// ControlPlane lists the Kubernetes API servers and other endpoints that are load-balanced because of vip.controlPlane.
 	ControlPlane []ControlPlaneEndpoint `json:"controlPlane,omitempty"`
 	// BGP holds the sessions with routers.
 	BGP []bgpconfig.Session `json:"bgp,omitempty"`
-	// ChangedKeys are the keys of the configuration that a reload has found changed, and that need a restart of this process.
+	// ChangedKeys lists the changed configuration keys that take effect only when this process restarts.
 	ChangedKeys []string `json:"changedKeys,omitempty"`
-	// ConfigFaults say which parts of the last accepted configuration the process does not use.
+	// ConfigFaults describes the parts of the last valid configuration that the process does not use.
 	ConfigFaults []string `json:"configFaults,omitempty"`
-	// RoutesOnly is set if the process was started without a VIP.
+	// RoutesOnly is true if no VIP was configured when the process started.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
 
-// Flow is a VIP whose open connections are drained after a planned move.
+// Flow describes a VIP whose old connections are still being served after a planned move. The new owner forwards their packets (role
+// "forwarding") to the previous owner, which keeps serving them (role "keeping").
 type Flow struct {
 	VIP   string    `json:"vip"`
 	Role  string    `json:"role"` // "forwarding" or "keeping"
@@ -63,7 +65,7 @@ type Flow struct {
 	Until time.Time `json:"until"`
 }
 
-// Count is how often a VIP entered a state for a reason.
+// Count is the number of times that a VIP has entered a state for one reason.
 type Count struct {
 	VIP    string         `json:"vip"`
 	State  string         `json:"state"`
@@ -77,27 +79,29 @@ type Routes struct {
 	Failed    int `json:"failed"`
 }
 
-// Services sums up the TCP and UDP services.
+// Services summarizes the forwarding of TCP and UDP Services.
 type Services struct {
-	// InKernel counts the ports that the kernel forwards, Addresses the service addresses.
+	// InKernel is the number of ports that the kernel forwards. Addresses is the number of Service addresses.
 	InKernel  int `json:"inKernel"`
 	Addresses int `json:"addresses"`
 	nat.Totals
-	// Pinned counts the flows of direct return that a change of nodes has taken off their hash, in the whole group.
+	// Pinned is the number of direct server return flows, in the whole group, that stay on their node although their hash now selects
+	// another node.
 	Pinned int `json:"pinned,omitempty"`
-	// Flushes counts how often somebody removed the rules.
+	// Flushes counts how often another program has removed the nftables rules.
 	Flushes  int                  `json:"flushes"`
-	Copies   conntracksync.Status `json:"copies"`
+	Copies   conntracksync.Status `json:"copies"` // the replication of connection tracking entries
 	Problems []string             `json:"problems,omitempty"`
-	// Conditions has each of the problems with its code. A VIP process of release 0.4 or older sends none.
+	// Conditions has the same entries as Problems, with their codes. A VIP process of release 0.4 or older sends none.
 	Conditions health.List `json:"conditions,omitempty"`
-	// Unserved are those of the problems that keep the kernel or an address from serving.
+	// Unserved is the subset of Problems that stop traffic.
 	Unserved []string `json:"unserved,omitempty"`
-	// Obstacles are those of the problems that a setting of this host causes, each with its remedy.
+	// Obstacles is the subset of Problems that are caused by a setting of this host, each with its fix.
 	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
-	// Firewalled are those of the problems that a forward chain of this host causes.
+	// Firewalled is the subset of Problems that are caused by a forward chain of this host's firewall.
 	Firewalled []string `json:"firewalled,omitempty"`
-	// OffLink is the first service address that lies in no network of this host, while neither vip.routed nor its pool says how it is reached.
+	// OffLink is the first Service address that is outside all subnets of this host, and for which neither vip.routed nor its pool
+	// specifies how traffic arrives.
 	OffLink string `json:"offLink,omitempty"`
 }
 

@@ -12,26 +12,28 @@ import (
 	"headgate/vip/nat"
 )
 
-// TrialPath is where Try posts.
+// PortCheckPath is the URL path on the socket of the VIP process (headgate-vip) that starts a port check.
 const TrialPath = "/v1/trial"
 
-// Trial is the result of a connectivity test between the hosts.
+// PortCheck is the result of a test in which the edge hosts connect to each other's TCP ports.
+// `headgate doctor` uses it to find ports that a firewall blocks.
 type Trial struct {
 	Host  string    `json:"host"`
 	Began time.Time `json:"began"`
-	// Inbound are the attempts of other hosts on this one, Outbound those of this host on the others. Both are sorted by address.
+	// Inbound has the attempts of other hosts to connect to this host. Outbound has this host's attempts to connect to the others.
+	// Both are sorted by address.
 	Inbound  []Attempt `json:"inbound"`
 	Outbound []Attempt `json:"outbound"`
-	// Unasked has the reason for each member that could not be asked.
+	// Unasked maps each host that could not be asked to connect to the reason.
 	Unasked map[string]string `json:"unasked"`
-	// Drops include those of the trial.
+	// Drops has the counters of dropped packets, including the packets of this check.
 	Drops []nat.Drops `json:"drops"`
 }
 
-// Attempt is one connection.
+// Attempt is the result of connecting to one port.
 type Attempt struct {
 	Target
-	// From is the host that connects. It and Outcome are "" if no host could be asked.
+	// From is the host that connected. From and Outcome are empty if no host could be asked.
 	From    string  `json:"from"`
 	Outcome Outcome `json:"outcome"`
 }
@@ -39,11 +41,11 @@ type Attempt struct {
 // Tried reports whether a packet was sent.
 func (a Attempt) Tried() bool { return a.Outcome == Open || a.Outcome.Closed() }
 
-// Target is a TCP port of the group.
+// Target is a TCP port of an edge host, either on its own address or on a virtual IP address (VIP).
 type Target struct {
 	Address netip.AddrPort `json:"address"`
 	Use     Use            `json:"use"`
-	// Host has the address now.
+	// Host is the host that currently has the address.
 	Host string `json:"host"`
 }
 
@@ -53,7 +55,7 @@ func DaemonListeners(c config.Config) (list []Target) {
 		listen string
 		use    Use
 	}{{c.Webhook.Listen, Webhook}, {c.Metrics.Remote.Address().String(), RemoteMetrics}} {
-		if at, err := netip.ParseAddrPort(l.listen); err == nil && !at.Addr().IsLoopback() { // an error means that it is off
+		if at, err := netip.ParseAddrPort(l.listen); err == nil && !at.Addr().IsLoopback() { // a disabled listener has no valid address
 			list = append(list, Target{Address: at, Use: l.use})
 		}
 	}
@@ -63,13 +65,13 @@ func DaemonListeners(c config.Config) (list []Target) {
 // Use says what a port is for.
 type Use string
 
-// The uses.
+// The purposes of ports.
 const (
-	// BetweenHosts is a port of gossip, heartbeats or copies of connections.
+	// BetweenHosts is a port on which the hosts exchange gossip, heartbeats or connection tracking entries.
 	BetweenHosts Use = "betweenHosts"
-	// OwnListener is a listener on a host's own address. It stands in for the VIPs where none of them can be tried.
+	// OwnListener is a listener on a host's own address. It is tested instead of the VIPs if none of them can be tested.
 	OwnListener Use = "ownListener"
-	// InProcess is a port of the proxy or the stream process on a shared address.
+	// InProcess is a port on a VIP that nginx or headgate's TCP proxy serves.
 	InProcess Use = "inProcess"
 	// InKernel is a port that the kernel forwards.
 	InKernel Use = "inKernel"
@@ -79,22 +81,22 @@ const (
 	RemoteMetrics Use = "remoteMetrics"
 )
 
-// Outcome is the result of an attempt to connect. Its texts are on the wire, and are shown to people.
+// Outcome is the result of an attempt to connect. Its values are sent between hosts and shown to users.
 type Outcome string
 
 // The outcomes of a connection that was tried.
 const (
 	Open     Outcome = "open"
 	Refused  Outcome = "refused"
-	Rejected Outcome = "unreachable" // by ICMP, or nobody has the address
+	Rejected Outcome = "unreachable" // an ICMP error, or no machine has the address
 	Silent   Outcome = "no answer"
 )
 
 // Closed reports that the connection was tried and failed.
 func (o Outcome) Closed() bool { return o == Refused || o == Rejected || o == Silent }
 
-// Try has the VIP process run a trial, which takes some seconds if ports are closed. The error wraps ErrUnreachable if there is no
-// process.
+// CheckPorts makes the VIP process run a port check, which takes some seconds if ports are blocked.
+// The error wraps ErrUnreachable if the process is not running.
 func Try(ctx context.Context, p Paths) (Trial, error) {
 	var t Trial
 	code, text, err := call(ctx, p, http.MethodPost, TrialPath, nil)

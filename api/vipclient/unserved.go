@@ -8,8 +8,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// HostConditions returns what the VIP process contributes to the status of a host with the configuration c. In addition to AllConditions,
-// it has the transitions that `headgate status --wait` must wait for, such as a VIP that is not announced yet.
+// HostConditions returns the conditions that the process for virtual IP addresses (VIPs) adds to `headgate status`, given the host's
+// configuration c. Besides the faults from AllConditions, it includes temporary states that `headgate status --wait` must wait out,
+// such as a VIP that is not announced yet.
 func (s Status) HostConditions(c config.Config) (list health.List) {
 	if s.StartedWithoutVIPs(c) {
 		list.Add(health.VIPRestartNeeded,
@@ -21,7 +22,7 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 		return health.List{health.New(health.VIPProcessStopping, "the VIP process is stopping")}
 	}
 	list = slices.Concat(s.AllConditions().Without(health.VIPProxyNotReady), s.pendingVIPs(), s.runningHooks())
-	if len(s.VIPs) > 0 && !s.Ready { // without VIPs, the daemon's own view of the proxy is enough
+	if len(s.VIPs) > 0 && !s.Ready { // without VIPs, the daemon's own check of the proxy is enough
 		list.Add(health.VIPProxyNotReady, "this host takes no VIPs, because its proxy cannot serve: %s", s.Health)
 	}
 	return list

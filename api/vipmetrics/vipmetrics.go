@@ -1,5 +1,5 @@
-// Package vipmetrics derives the Prometheus metrics of the VIP process from its Status. The process serves them itself, and the
-// daemon adds them to the metrics of the whole host.
+// Package vipmetrics derives Prometheus metrics from the status of the VIP process, which manages a host's virtual IP addresses
+// (VIPs). That process serves the metrics itself, and the daemon also includes them in the metrics of the whole host.
 package vipmetrics
 
 import (
@@ -16,7 +16,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// each makes the read of a metric of each VIP.
+// perVIP returns a function that emits one sample for each VIP, labeled with the VIP's name.
 func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric.Emit) {
 	return func(s vipclient.Status, emit metric.Emit) {
 		for _, v := range s.VIPs {
@@ -41,7 +41,7 @@ func peerGrades(s vipclient.Status, emit metric.Emit) {
 
 func metricList() metric.Table[vipclient.Status] {
 	vip := []string{"vip"}
-	peer := []string{"peer"}
+	peer := []string{"peer"} // a peer is another edge host
 	return append(metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_vip_active",
 			"1 while this host owns the VIP.",
@@ -140,6 +140,7 @@ func readHookFailing(s vipclient.Status, emit metric.Emit) {
 }
 
 func serviceMetrics() metric.Table[vipclient.Status] {
+	// fromServices reads a number from the Services' status, which is nil on a host without TCP or UDP Services.
 	of := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {
 		return func(s vipclient.Status) float64 { return float64(value(cmp.Or(s.Services, new(vipclient.Services)))) }
 	}
@@ -168,6 +169,7 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 	}
 }
 
+// detectorMetrics defines the metrics of failure detection. A detector is one channel for heartbeats, such as UDP.
 func detectorMetrics() metric.Table[vipclient.Status] {
 	verdicts := []string{"peer", "verdict"}
 	return metric.Table[vipclient.Status]{

@@ -1,6 +1,8 @@
-// Package drift finds the hosts of the group whose version, configuration, applied manifests, installed files or served state differ
-// from this one's. A host sends the others a summary when its own has changed, so a quiet group sends nothing. component/groupsync
-// runs it, and `headgate status` prints the result.
+// Package drift detects edge hosts of a group that differ from this host in their version, configuration, applied manifests, installed
+// files or served state. component/groupsync runs it, and `headgate status` prints the result.
+//
+// Each host hashes its items into buckets, and sends a summary with one checksum per bucket to the other hosts. It sends the summary
+// only when it has changed, so an idle group sends nothing. If a bucket keeps differing, the host requests the bucket's item names.
 package drift
 
 import (
@@ -21,37 +23,40 @@ import (
 )
 
 const (
-	interval = 5 * time.Second
-	// A mismatch is a difference once neither side has changed for settled, which is two intervals, or one side for stuck.
+	interval = 5 * time.Second // between two rounds of comparison
+	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after both sides have been unchanged for
+	// settleTime (two rounds), or after one side has been unchanged for stuckTime.
 	settled, stuck = 8 * time.Second, time.Minute
-	// maxNames bounds the items of a Difference.
+	// maxNames is the maximum number of items that a Difference lists.
 	maxNames = 5
-	// olderRelease stands for the version of a host that does not tell it.
+	// olderRelease is reported as the version of a host that is too old to take part in the comparison.
 	olderRelease = "an older release"
-	// noAnswer stands for the state of a host whose daemon has not answered for as long as settled. Its proxy goes on serving.
+	// noResponse is reported as the state of a host whose daemon has not responded for settleTime. Its proxy may be serving an old state.
 	noAnswer = "its daemon does not answer"
 )
 
-// Config connects a Comparer.
+// Config holds the dependencies of a Comparer.
 type Config struct {
-	Host    string
+	Host    string // the name of this host
 	Channel group.Channel
-	// Stamp returns a comparable value that changes whenever Facts may have.
+	// Stamp returns a comparable value, such as a counter, that changes whenever the result of Facts may have changed.
 	Stamp func() any
+	// Facts returns this host's items. It is called only after Stamp has changed.
 	Facts func() Facts
 }
 
-// Difference is one part in which some hosts differ from this one in the same way.
+// Difference lists the hosts that differ from this host in the same items of one part.
 type Difference struct {
 	Hosts []string `json:"hosts"`
 	// Part is "version", "configuration", "manifests", "files" or "state".
 	Part Part `json:"part"`
-	// Items are the version of those hosts, or up to five keys, manifests, files or objects. More is set if there are others.
+	// Items is the version of those hosts, or the names of up to five differing keys, manifests, files or objects.
+	// More is true if further items differ.
 	Items []string `json:"items"`
 	More  bool     `json:"more,omitempty"`
 }
 
-// String returns a sentence.
+// String describes the difference, as in "the configuration on b differs from this host's: maxBodySize".
 func (d Difference) String() string {
 	hosts := strings.Join(d.Hosts, ", ")
 	items := strings.Join(d.Items, ", ")
@@ -77,12 +82,12 @@ func (d Difference) String() string {
 	return sentence + ": " + items
 }
 
-// mismatch is a place in which a member differs.
+// mismatch is a bucket whose checksum differs between this host and another member. In the arrays, index 0 is this host.
 type mismatch struct {
-	values [2]string // ours and theirs
-	since  [2]time.Time
-	names  []string
-	named  bool
+	values [2]string    // the two checksums, or the two versions
+	since  [2]time.Time // when each value last changed
+	names  []string     // the items that differ
+	named  bool         // whether names is up to date
 }
 
 func (m *mismatch) lasting() bool {
@@ -91,28 +96,29 @@ func (m *mismatch) lasting() bool {
 	return min(ours, theirs) >= settled || max(ours, theirs) >= stuck
 }
 
+// member is this host's knowledge of another host.
 type member struct {
-	told       bool // it has the current summary
+	told       bool // whether that host has received our current summary
 	pause      time.Duration
 	retry      time.Time
 	summary    *summary  // nil while it is not known
-	silent     time.Time // since when; zero while it answers
+	silent     time.Time // zero while the host responds
 	mismatches map[place]*mismatch
 }
 
 func (m *member) staysSilent() bool { return !m.silent.IsZero() && time.Since(m.silent) >= settled }
 
-// Comparer is the part of one host. Its methods may be called from any goroutine.
+// Comparer compares this host with the other hosts. It is safe for concurrent use.
 type Comparer struct {
 	cfg Config
 
-	mu      sync.Mutex // guards the rest, and the fields of each member
+	mu      sync.Mutex // guards the fields below, and the fields of each member
 	facts   Facts
 	summary *summary // nil before the first round
 	others  map[string]*member
 }
 
-// New starts nothing.
+// New returns a Comparer. Call Run to start it.
 func New(c Config) *Comparer { return &Comparer{cfg: c, others: map[string]*member{}} }
 
 // Run compares until ctx ends.
@@ -125,7 +131,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 		case <-tick.After(interval):
 		}
 		limited, cancel := context.WithTimeout(ctx, interval)
-		names, _ := c.cfg.Channel.Members(limited) // without the VIP process all hosts are forgotten: they may change unheard
+		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
+		names, _ := c.cfg.Channel.Members(limited)
 		if now := c.cfg.Stamp(); now != stamp && len(names) > 0 {
 			stamp = now
 			c.setFacts(c.cfg.Facts())
@@ -149,6 +156,7 @@ func (c *Comparer) setFacts(f Facts) {
 	}
 }
 
+// runRound sends our summary to each host that lacks it, and fetches the item names of persistent mismatches.
 func (c *Comparer) round(ctx context.Context, names []string) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -173,7 +181,7 @@ func (c *Comparer) member(name string) *member {
 	return c.others[name]
 }
 
-// learn takes the summary of a member, and notes since when each side of a mismatch has had its value.
+// updateMismatches stores a member's summary, and compares it with ours. For each mismatch, it tracks when each side last changed.
 func (c *Comparer) learn(m *member, s *summary) {
 	before := m.mismatches
 	if m.summary, m.mismatches = s, map[place]*mismatch{}; s == nil || c.summary == nil {
@@ -198,7 +206,7 @@ func (c *Comparer) learn(m *member, s *summary) {
 	}
 }
 
-// question brings a summary and asks for one, or asks for the names of a place.
+// request either carries the sender's summary and asks for the receiver's, or asks for the items of the bucket List.
 type question struct {
 	From    string   `json:"from"`
 	Summary *summary `json:"summary,omitempty"`
@@ -210,6 +218,7 @@ type answer struct {
 	listing
 }
 
+// exchangeSummaries sends our summary to a member, and stores the summary in its response.
 func (c *Comparer) tell(ctx context.Context, name string, m *member) {
 	c.mu.Lock()
 	q := question{From: c.cfg.Host, Summary: c.summary}
@@ -235,7 +244,7 @@ func (c *Comparer) tell(ctx context.Context, name string, m *member) {
 	c.learn(m, a.Head.Summary)
 }
 
-// firstPlaces returns the places of a part that have differed for a while, at most maxNames, and whether there are more.
+// persistentBuckets returns up to maxNames buckets of a part that have a persistent mismatch, and whether there are more.
 func (m *member) firstPlaces(part Part) (places []place, more bool) {
 	for bucket := range buckets {
 		if found := m.mismatches[place{part, bucket}]; found != nil && found.lasting() {
@@ -253,9 +262,9 @@ func (m *member) unnamed() (places []place) {
 	return places
 }
 
-// name finds the items that differ in a place. If the member does not answer, the next round asks again.
-func (c *Comparer) name(ctx context.Context, name string, m *member, p place) {
-	a, err := group.Ask[answer](ctx, c.cfg.Channel, name, group.Message[question]{Head: question{From: c.cfg.Host, List: &p}})
+// fetchDifferingNames finds out which items of a bucket differ. If the member does not respond, the next round tries again.
+func (c *Comparer) name(ctx context.Context, hostName string, m *member, p place) {
+	a, err := group.Ask[answer](ctx, c.cfg.Channel, hostName, group.Message[question]{Head: question{From: c.cfg.Host, List: &p}})
 	if err != nil {
 		return
 	}
@@ -275,7 +284,7 @@ func (c *Comparer) list(p place) listing {
 	return facts.list(p)
 }
 
-// Handler answers the other hosts.
+// Handler responds to the requests of the other hosts.
 func (c *Comparer) Handler() http.Handler {
 	return group.Handler(func(_ context.Context, q group.Message[question]) (a group.Message[answer]) {
 		if q.Head.List != nil {
@@ -293,7 +302,7 @@ func (c *Comparer) Handler() http.Handler {
 	})
 }
 
-// Differences returns how many other hosts are compared, and in what they differ.
+// Differences returns the number of other hosts that have been compared, and the differences that were found.
 func (c *Comparer) Differences() (compared int, list []Difference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,13 +18,13 @@ import (
 	"headgate/group/gossip"
 )
 
-// host is one of a pair.
+// host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
 type host struct {
 	*Comparer
 	other *host
 	asked atomic.Int32
-	older atomic.Bool
-	// down is set while its daemon is.
+	older atomic.Bool // simulates a release that does not know the comparison
+	// down simulates a stopped daemon.
 	down atomic.Bool
 
 	mu      sync.Mutex
@@ -33,6 +33,7 @@ type host struct {
 	edits   int
 }
 
+// newPair starts two hosts with the same 1,000 items, named "host 0" to "host 999", and lets them compare their state.
 func newPair(t *testing.T) (a, b *host) {
 	a, b = new(host), new(host)
 	a.other, b.other = b, a
@@ -51,6 +52,7 @@ func newPair(t *testing.T) (a, b *host) {
 	return a, b
 }
 
+// advanceTime moves synctest's fake clock forward, and waits until all goroutines are idle.
 func pass(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
@@ -71,6 +73,7 @@ func (h *host) read() Facts {
 	return Facts{h.version, map[Part]Items{State: maps.All(maps.Clone(h.state))}}
 }
 
+// set changes one item. The name "version" also changes the host's version.
 func (h *host) set(name, value string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,6 +96,7 @@ func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
 	return w.Body.Bytes(), nil
 }
 
+// requireDifferences checks the text of the differences that the host reports. An empty text means none.
 func (h *host) says(t *testing.T, want string) {
 	t.Helper()
 	if compared, list := h.Differences(); compared != 1 || strings.Trim(fmt.Sprint(list), "[]") != want {
@@ -100,6 +104,7 @@ func (h *host) says(t *testing.T, want string) {
 	}
 }
 
+// Changes that reach the two hosts 0.7 s apart must never be reported.
 func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
@@ -145,7 +150,7 @@ func TestAHostThatIsStuckIsFoundWhileTheOtherNeverRests(t *testing.T) {
 	})
 }
 
-// Its proxy goes on serving the old state, and it keeps its VIPs.
+// A host whose daemon is down keeps serving its old state. That becomes a difference only when the other host's state changes.
 func TestAHostWhoseDaemonIsDownIsNamedOnceItMissesAChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)

@@ -7,6 +7,7 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// During a rolling upgrade, hosts of different releases exchange these messages. The messages recorded from release 0.4 must still decode.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, "testdata/0.4/summary.txt")
 }

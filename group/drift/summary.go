@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// Part is something that all hosts should have alike.
+// Part is a category of items that should be equal on all edge hosts of a group.
 type Part string
 
-// The parts. Their texts are on the wire and in metrics.
+// The parts. Their values are sent between hosts and used as metric labels.
 const (
 	Version       Part = "version"
 	Configuration Part = "configuration"
@@ -19,13 +19,13 @@ const (
 	State         Part = "state"
 )
 
-// Parts lists all, in the order in which they are reported.
+// Parts returns all parts, in the order in which they are reported.
 func Parts() []Part { return []Part{Version, Configuration, Manifests, Files, State} }
 
-// Items are the names and values of a part, in any order. Values leave the host only as checksums.
+// Items yields the names and values of a part's items, in any order. Other hosts receive only checksums of the values.
 type Items = iter.Seq2[string, string]
 
-// Facts are those of one host at one time. They must not change afterwards.
+// Facts is a snapshot of everything that one host compares with the others. It must not be modified after it is created.
 type Facts struct {
 	Version string
 	// Items leaves out a part that the host does not know yet. That part is not compared.
@@ -33,14 +33,16 @@ type Facts struct {
 }
 
 const (
-	// buckets keeps objects that change all the time from hiding the others, and the names of one bucket within a message.
+	// bucketCount is the number of buckets into which a part's items are hashed by name. Buckets are compared separately, so an item that
+	// changes constantly cannot hide a difference in other buckets. They also keep each list of names small enough for one message.
 	buckets  = 256
 	sumBytes = 4
-	// maxListBytes bounds the JSON of the names of one bucket.
+	// maxListBytes limits the JSON size of one bucket's listing.
 	maxListBytes = 24 << 10
 )
 
-// summary has, for each part, the sum of the checksums of each bucket.
+// summary is the compact form of Facts that hosts exchange. For each part, Sums has one 32-bit value per bucket: the sum of the
+// checksums of the bucket's items. A sum does not depend on the order of the items.
 type summary struct {
 	Version string          `json:"version"`
 	Sums    map[Part][]byte `json:"sums"`
@@ -63,13 +65,14 @@ func (f Facts) summarize() summary {
 	return s
 }
 
-// place is one bucket.
+// bucketID identifies one bucket of one part.
 type place struct {
 	Part   Part `json:"part"`
 	Bucket int  `json:"bucket"`
 }
 
-// mismatches yields the places in which two summaries differ, with both values. Another release encodes the same state in another way.
+// mismatches yields each bucket in which two summaries differ, with both values.
+// If the versions differ, it yields that too, and skips the part State, because releases may encode the same state differently.
 func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
 	return func(yield func(place, [2]string) bool) {
 		if s.Version != other.Version && !yield(place{Part: Version}, [2]string{s.Version, other.Version}) {
@@ -91,10 +94,10 @@ func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
 	}
 }
 
-// listing has the checksums of one bucket by name.
+// listing maps the name of each item in one bucket to its checksum.
 type listing struct {
 	Checksums map[string]uint32 `json:"checksums,omitempty"`
-	// Cut is set if some are left out.
+	// Truncated is true if items were omitted because of maxListBytes.
 	Cut bool `json:"cut,omitempty"`
 }
 
@@ -117,7 +120,7 @@ func (f Facts) list(p place) listing {
 	return l
 }
 
-// differing returns the names that are known to differ.
+// differingNames returns the items that differ, or that only one side has. An item that is missing from a truncated listing is ignored.
 func (l listing) differing(other listing) (names []string) {
 	for name, ours := range l.Checksums {
 		if theirs, found := other.Checksums[name]; found && theirs != ours || !found && !other.Cut {

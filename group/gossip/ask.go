@@ -13,25 +13,25 @@ import (
 	"headgate/internal/socket"
 )
 
-// ErrUnreachable reports that no process that gossips answers on the socket, or that the caller may not ask it.
+// ErrUnreachable means that no process with gossip responds on the local Unix socket, or that the caller may not open the socket.
 var ErrUnreachable = errors.New("no process that gossips answers")
 
-// maxAnswer bounds what is read of an answer.
 const maxAnswer = 1 << 20
 
-// Ask gets the status from the process that mounts Handler on the unix socket. The error wraps ErrUnreachable.
+// FetchStatus returns the gossip status of the local process that serves Handler on a Unix socket. Any error wraps ErrUnreachable.
 func Ask(ctx context.Context, path string) (Status, error) {
 	var s Status
 	return s, call(ctx, path, http.MethodGet, StatusPath, &s)
 }
 
-// AskToRotate makes the process rotate the key; see RotateKey. The error wraps ErrUnreachable, or ErrRotation with
-// what the process says; then the outcomes are in the rotation.
+// RequestRotation makes the local process replace the group's shared key on all hosts (see RotateKey).
+// The error wraps ErrUnreachable or ErrRotation. With ErrRotation, the returned Rotation has the outcome for each host.
 func AskToRotate(ctx context.Context, path string) (Rotation, error) {
 	return askForRotation(ctx, path, RotatePath)
 }
 
-// AskToFinish makes the process finish a rotation; see FinishRotation. Errors as those of AskToRotate.
+// RequestFinishRotation makes the local process complete an interrupted rotation (see FinishRotation).
+// It returns the same errors as RequestRotation.
 func AskToFinish(ctx context.Context, path string) (Rotation, error) {
 	return askForRotation(ctx, path, FinishPath)
 }
@@ -41,6 +41,7 @@ func askForRotation(ctx context.Context, path, question string) (Rotation, error
 	if err := call(ctx, path, http.MethodPost, question, &r); err != nil {
 		return Rotation{}, err
 	}
+	// Errors cross the socket as text. Wrap ErrRotation again, without repeating its message.
 	if text, failed := strings.CutPrefix(r.Error, ErrRotation.Error()+": "); failed {
 		return r.Rotation, fmt.Errorf("%w: %s", ErrRotation, text)
 	}
@@ -59,7 +60,7 @@ func call(ctx context.Context, path, method, question string, into any) error {
 	if err != nil {
 		return fmt.Errorf("%w on %s: %w", ErrUnreachable, path, err)
 	}
-	defer func() { _ = response.Body.Close() }() // it was read
+	defer func() { _ = response.Body.Close() }() // the body was only read, so closing cannot lose data
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
 	switch {
 	case err != nil:
@@ -73,5 +74,5 @@ func call(ctx context.Context, path, method, question string, into any) error {
 	return nil
 }
 
-// Degraded says whether something is wrong.
+// Degraded reports whether two hosts use the same name, or whether there is a fault in the contact with another host.
 func (s Status) Degraded() bool { return s.Clash != "" || len(s.Conditions) > 0 }

@@ -11,13 +11,14 @@ import (
 	"headgate/internal/pinnedkey"
 )
 
-// The channel between hosts is HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/0047-host-channel.md). This file has both
-// sides of the handshake.
+// Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/0047-host-channel.md). This file has
+// both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
 //
-// Each side puts its greeting into the subject of its certificate, and checks the peer's key right after the handshake, before it sends or
-// reads any data. Aborting the handshake instead would keep the server from reporting which host has the wrong key.
+// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. It checks the peer's key
+// right after the handshake, before it sends or reads any data. Aborting the handshake instead would keep the server from reporting
+// which host has the wrong key.
 const (
-	channelLabel = "gossip channel" // derives the TLS key from a secret
+	channelLabel = "gossip channel" // the label for deriving the TLS key from the shared secret
 	controlPath  = "/v1/control"    // takes a request as JSON
 	topicPath    = "/v1/topics/"    // followed by a topic; takes any bytes
 	// tlsHandshakeByte is the first byte of every TLS connection (RFC 8446 section 5.1).
@@ -60,6 +61,7 @@ func greetingOf(state tls.ConnectionState) greeting {
 	}
 }
 
+// provesSecret reports whether the peer's TLS key was derived from this secret.
 func provesSecret(state tls.ConnectionState, secret Secret) bool {
 	return pinnedkey.Matches(state, secret.Key(channelLabel))
 }
