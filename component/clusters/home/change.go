@@ -16,11 +16,15 @@ import (
 	"headgate/group"
 )
 
+// This file implements `headgate clusters home`. The home is the Kubernetes cluster whose objects define the gateway's routes. Before
+// another cluster becomes the home, the command checks that nothing would be lost. It then sends all gateway hosts a handover: the IP
+// addresses and cookie keys that the new home's objects inherit.
+
 const (
-	// ChangeTimeout bounds a whole change. It is long because the new home is read twice: for the comparison, and to serve it.
+	// ChangeTimeout limits a whole change. It is long because the new home is read twice: once for the comparison, and once to serve it.
 	ChangeTimeout = 3 * time.Minute
 	readTimeout   = time.Minute
-	spreadTimeout = 15 * time.Second
+	spreadTimeout = 15 * time.Second // for the handover to reach all hosts
 	pollPeriod    = 200 * time.Millisecond
 )
 
@@ -53,6 +57,7 @@ func (c Change) Outcome() string {
 	return "the home is still " + c.From
 }
 
+// changeHome handles the request, and waits until all live hosts serve the new home.
 func (k *Keeper) change(ctx context.Context, r Request) (Change, error) {
 	if err := k.checkRequest(r); err != nil {
 		return Change{}, err
@@ -61,7 +66,7 @@ func (k *Keeper) change(ctx context.Context, r Request) (Change, error) {
 		return Change{}, api.Errorf(http.StatusConflict, "another `headgate clusters home` is running on this host: wait for it to end")
 	}
 	defer k.changing.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the API's own limit is too short
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the REST API's usual timeout is too short
 	defer cancel()
 
 	change := Change{From: nameOf(k.host.CurrentConfig(), k.wanted()), To: r.Cluster}
@@ -94,8 +99,10 @@ func (k *Keeper) checkRequest(r Request) error {
 	return nil
 }
 
+// compareAndCommit previews the change. Unless it is a dry run or would lose something, it then distributes the handover and switches
+// the home. The order matters, because a host without the handover would assign new addresses.
 func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change) error {
-	_ = k.exchange(ctx) // unreadyHosts reports the hosts that do not answer
+	_ = k.exchange(ctx) // unreadyHosts reports any host that does not respond
 	p, err := k.preview(ctx, r.Cluster)
 	if err != nil {
 		return err
@@ -124,7 +131,7 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 	return nil
 }
 
-// unreadyHosts reports the other hosts that could not follow. They would go on serving the routes of the old home.
+// unreadyHosts reports the other hosts that could not switch to the cluster. They would go on serving the routes of the old home.
 func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
 	results, err := k.callAll(ctx, question{Candidate: cluster})
 	if err != nil {
@@ -138,7 +145,7 @@ func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Los
 	return losses
 }
 
-// checkCandidate says why this host could not use a cluster as its home.
+// checkCandidate returns an error if this host could not use the cluster as its home.
 func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
 	c := k.host.CurrentConfig()
 	if clusterNamed(c, name) == nil {
@@ -161,7 +168,7 @@ func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
 	return err
 }
 
-// awaitHosts waits until done is true for this host and all others that are alive. It returns those for which the time ran out.
+// awaitHosts polls until done is true for this host and for all other live hosts. After the timeout, it returns the remaining hosts.
 func (k *Keeper) awaitHosts(ctx context.Context, limit time.Duration, done func(answer) bool) []string {
 	deadline := time.After(limit)
 	for {

@@ -10,8 +10,9 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// InForce returns c with the home that `headgate clusters home` has chosen, which overrides the one in the file. It needs no daemon.
-// A user who may not read the state folder gets c unchanged.
+// InForce returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file names a
+// home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. InForce needs no running
+// daemon. If the user may not read the record, it returns c unchanged.
 func InForce(c config.Config) config.Config {
 	if len(c.Clusters) == 0 || c.Kubeconfig == "" {
 		return c
@@ -25,20 +26,21 @@ func InForce(c config.Config) config.Config {
 	c.Clusters = slices.Clone(c.Clusters)
 	for i := range c.Clusters {
 		cluster := &c.Clusters[i]
-		cluster.Weight = new(int(cluster.Share().Weight)) // the default weight depends on the file's home
+		// make the weight explicit first, because its default depends on the field Home
+		cluster.Weight = new(int(cluster.Share().Weight))
 		cluster.Home = cluster.Name == record.Home
 	}
 	return c
 }
 
-// Decides reports whether a reload from one file to another involves several clusters. CheckReload then judges the key kubeconfig,
-// which otherwise needs a restart.
+// HandlesReload reports whether the old or the new configuration lists clusters. In that case, CheckReload decides whether the setting
+// kubeconfig may change. Otherwise such a change needs a restart.
 func Decides(before, next config.Config) bool {
 	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
 }
 
-// CheckReload refuses a configuration whose home is not the present one. The path of the home's kubeconfig may change, as long as the
-// file names the same API server.
+// CheckReload rejects a configuration that would change the home, because only the command may do that. The path of the home's
+// kubeconfig may change, as long as the file names the same API server.
 func (k *Keeper) CheckReload(file string, next config.Config) error {
 	present := k.wanted()
 	reading, server := k.daemon.Watch.Kubeconfig()
@@ -54,10 +56,11 @@ func (k *Keeper) CheckReload(file string, next config.Config) error {
 	return &config.FieldError{Place: file, Key: key, Message: message}
 }
 
-// refusal says what is wrong with the home of next. isHome recognizes a kubeconfig of the present home.
+// reloadError returns the offending setting and a message if next would change the home, and otherwise two empty strings. isHome
+// reports whether a kubeconfig points to the current home.
 func refusal(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// The group has chosen a cluster that this host did not list then. The host must be able to list it now, and follow.
+	// The other hosts have chosen a home that this host's configuration lacked. Allow the reload that adds it, so that this host can follow.
 	if record.Forgotten == 0 && clusterNamed(before, chosen) == nil && isHome(next.Kubeconfig) {
 		return "", ""
 	}
@@ -82,7 +85,7 @@ func refusal(before, next *config.Config, record clusters.Record, isHome func(ku
 	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)
 }
 
-// serverOf is "" for a kubeconfig that cannot be used.
+// serverOf returns the URL of the API server in a kubeconfig, or "" if the file cannot be used.
 func serverOf(kubeconfig string) string {
 	client, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig})
 	if err != nil {
@@ -91,7 +94,7 @@ func serverOf(kubeconfig string) string {
 	return client.Host
 }
 
-// homeKubeconfig returns the absolute path of the kubeconfig of the chosen cluster, or else that of the file's home.
+// homeKubeconfig returns the absolute path of the chosen cluster's kubeconfig. If c lacks that cluster, it uses the configured home.
 func homeKubeconfig(c *config.Config, chosen string) string {
 	if cluster := clusterNamed(c, chosen); cluster != nil {
 		return absolute(cluster.Kubeconfig)
@@ -106,7 +109,7 @@ func clusterNamed(c *config.Config, name string) *config.Cluster {
 	return nil
 }
 
-// nameOf returns the name of the cluster that has a kubeconfig, given by its absolute path, or "".
+// nameOf returns the name of the cluster whose kubeconfig has the given absolute path, or "".
 func nameOf(c *config.Config, kubeconfig string) string {
 	for _, cluster := range c.Clusters {
 		if absolute(cluster.Kubeconfig) == kubeconfig {

@@ -8,7 +8,8 @@ import (
 	"headgate/config"
 )
 
-// fileWith returns a configuration in which the kubeconfig of cluster NAME is /NAME.
+// configWith returns a configuration with the named Kubernetes clusters. home is the cluster that defines the routes. The kubeconfig
+// of a cluster NAME is /NAME. Without names, the result has only the home's kubeconfig and no list of clusters.
 func fileWith(home string, names ...string) *config.Config {
 	c := &config.Config{Kubeconfig: "/" + home}
 	for _, name := range names {
@@ -17,12 +18,13 @@ func fileWith(home string, names ...string) *config.Config {
 	return c
 }
 
+// Only the command `headgate clusters home` may change the home. A reload of the configuration file that would change it is rejected.
 func TestReloadKeepsTheHome(t *testing.T) {
 	before := fileWith("blue", "blue", "green")
 	for _, c := range []struct {
-		name, chosen string
+		name, chosen string // chosen is the home that the command has set, or ""
 		next         *config.Config
-		want         string
+		want         string // a part of the error; "" if the reload is accepted
 	}{
 		{"an unchanged file after the command", "green", before, ""},
 		{"the file follows the command", "green", fileWith("green", "blue", "green"), ""},
@@ -47,7 +49,8 @@ func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
 	if _, got := refusal(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
 		t.Errorf("the reload is refused: %s", got)
 	}
-	// After a finished move, the name in the record stands for the cluster that the host already reads.
+	// Forgotten is set after a finished migration. The name green then refers to the cluster that this host already reads, so another
+	// cluster must not reuse it.
 	if _, got := refusal(before, next, clusters.Record{Home: "green", Forgotten: 1}, isBlue); !strings.Contains(got, "a new name") {
 		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)
 	}

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// The pause after a write is savePause, plus saveRest times the duration of the write, but at most longestSavePause.
+	// The pause after a write is savePause plus saveDurationFactor times the duration of the write, but at most maxSavePause. That keeps
+	// a large cluster from occupying the disk.
 	savePause        = time.Second
 	saveRest         = 30
 	longestSavePause = 30 * time.Second
@@ -26,23 +27,24 @@ const (
 	startCheck = 250 * time.Millisecond
 )
 
-// fallback is the source of the reconcile loop. It passes on the snapshots of the home, and stores a copy of them while several clusters
-// are configured. If the daemon starts while the home cannot be read, it provides that copy, so the other clusters are not held up.
+// fallback provides the daemon's reconcile loop with the objects of the home, which is the Kubernetes cluster that defines the routes.
+// While several clusters are configured, it also keeps a copy of these objects on disk. If the daemon starts while the home is down,
+// it provides that copy, so that endpoint changes in the other clusters still reach the proxy.
 //
-// An outdated copy could lack a check that the proxy already enforces. Two independent rules prevent its use:
+// An outdated copy could lack an access rule that the proxy already enforces. Two independent measures prevent its use:
 //
-//   - The file is deleted before the loop sees a change to anything but endpoints and nodes, and is written again after the sync run.
-//     Deleting works on a full disk, too.
-//   - The file has a digest of the routes, checks and certificates in the proxy, and is used only if the proxy still has exactly those.
+//   - The file is deleted before the loop sees a change to anything but endpoints and nodes. It is written again once the proxy has
+//     the change. Deleting works on a full disk, too.
+//   - The file has a digest of the proxy's routes, access rules and certificates, and is used only if that digest still matches.
 type fallback struct {
 	fallbackConfig
-	changed chan struct{} // capacity 1: a signal, not a queue
-	synced  chan struct{} // capacity 1: there is something to save
+	changed chan struct{} // signals the loop that there is a new snapshot
+	synced  chan struct{} // signals that there is something to save
 
-	mu       sync.Mutex         // guards what follows, and the name of the file
+	mu       sync.Mutex         // guards the fields below, and the renaming and removal of the file
 	stored   *storedHome        // the copy in use, or nil
-	given    *snapshot.Snapshot // what the loop has read last
-	pending  *served            // what the last sync run has applied, until it is saved
+	given    *snapshot.Snapshot // the last snapshot returned to the loop
+	pending  *served            // the state that the proxy has last accepted, until it is saved
 	onDisk   bool               // the file may exist
 	rejected string             // why the copy is not used
 }
@@ -50,16 +52,16 @@ type fallback struct {
 type fallbackConfig struct {
 	source layers.Source
 	file   string
-	// scope says what this daemon reads of a cluster. A copy that was made with another scope may lack objects or fields.
+	// scope describes which namespaces and kinds the daemon reads. A copy that was made with another scope may lack objects or fields.
 	scope string
-	// secrets are in use even if no route names them.
+	// secrets lists the Secrets that must be in the copy even if no route references them.
 	secrets []snapshot.Key
 	// enabled reports whether several clusters are configured, and listed whether one of them has this kubeconfig.
 	enabled func() bool
 	listed  func(kubeconfig string) bool
 	// failing reports whether an attempt to read the home has failed.
 	failing func() bool
-	// pointers returns the objects in the proxy with their hashes. known is false if the state log cannot tell.
+	// pointers returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
 	pointers func() (pointers map[string]string, known bool)
 	log      *slog.Logger
 }
@@ -104,7 +106,7 @@ func (f *fallback) removeFile() {
 	f.onDisk = false
 }
 
-// inUse returns the copy that stands in for the home, or else why there is none.
+// inUse returns the copy if it is currently replacing the home. If a copy was needed but unusable, rejected says why.
 func (f *fallback) inUse() (stored *storedHome, rejected string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -212,7 +214,7 @@ func (f *fallback) save() error {
 	if pending == nil {
 		return nil
 	}
-	pointers, _ := f.pointers() // if they are not the proxy's, the copy is rejected when it is read
+	pointers, _ := f.pointers() // if this list is wrong, the digest will not match, and the copy will be rejected
 	stored := storedHome{Scope: f.scope, Rules: rulesDigest(pointers), ReadAt: readAt, Objects: withSecretsInUse(*pending, f.secrets)}
 	if err := stored.write(f.stagingFile()); err != nil {
 		return err
@@ -222,6 +224,7 @@ func (f *fallback) save() error {
 	if f.pending == pending {
 		f.pending = nil
 	}
+	// Discard the copy if the rules have changed while it was being written.
 	if !sameRules(pending.objects, f.given) {
 		return statefile.Remove(f.stagingFile())
 	}

@@ -11,12 +11,15 @@ import (
 	"headgate/internal/sorted"
 )
 
-// fakeHome is the source and the proxy of a host. Without objects, its API server is down.
+// The daemon keeps an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. It serves that copy if it
+// starts while the home is down, but never if the copy might lack an access rule (a "check") that the proxy already enforces.
+
+// fakeHome simulates the home's API server and the state of the proxy.
 type fakeHome struct {
 	config   fallbackConfig
-	objects  *snapshot.Snapshot
-	pointers map[string]string
-	single   bool
+	objects  *snapshot.Snapshot // nil while the API server is down
+	pointers map[string]string  // the name and hash of each object in the proxy; nil if they are unknown
+	single   bool               // only one cluster is configured, which turns the copy off
 }
 
 func (*fakeHome) Changed() <-chan struct{}               { return nil }

@@ -13,20 +13,22 @@ import (
 )
 
 const (
-	// topic carries the handover between hosts. It is not part of the clusters' record, because it can be larger than one message, and
-	// because it stays in use when the configuration lists no clusters any more.
+	// topic is the channel on which gateway hosts replicate the handover. When another Kubernetes cluster becomes the home, which defines
+	// the routes, the handover holds the IP addresses and cookie keys that its objects inherit. It is replicated separately from the
+	// traffic shares, because it can exceed one message, and because it is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
 	askTimeout       = 5 * time.Second
 	maxHandoverBytes = 16 << 20
 )
 
-// question is what one host asks another. A host that sees a higher Number than its own fetches that handover.
+// hostRequest is a message to another host. In both requests and responses, Number is the version of the sender's handover. A host
+// that sees a higher Number than its own fetches that handover.
 type question struct {
 	Number uint64 `json:"number"`
-	// Offset asks for a part of the handover's JSON, which comes as the body of the answer.
+	// Offset asks for the chunk of the handover's JSON that starts there. The chunk is the body of the response.
 	Offset *int `json:"offset,omitempty"`
-	// Candidate asks whether the host could use this cluster as its home. The answer is an error if it could not.
+	// Candidate asks whether the host could use this cluster as its home. If it could not, the response is an error.
 	Candidate string `json:"candidate,omitempty"`
 }
 
@@ -34,7 +36,7 @@ type answer struct {
 	Number uint64 `json:"number"`
 	// Home is the cluster whose routes the host's proxy has.
 	Home string `json:"home,omitempty"`
-	// Size and Digest describe the whole JSON, if a part was asked for.
+	// Size and Digest describe the whole JSON. They are only set if a chunk was requested.
 	Size   int    `json:"size,omitempty"`
 	Digest string `json:"digest,omitempty"`
 }
@@ -55,7 +57,7 @@ func (k *Keeper) answer(ctx context.Context, asked group.Message[question]) grou
 		}
 	}
 	if q.Offset != nil {
-		text, _ := json.Marshal(current) // it has only strings, numbers, addresses and bytes
+		text, _ := json.Marshal(current) // cannot fail for this type
 		out.Head.Size = len(text)
 		out.Head.Digest = digestOf(text)
 		rest := text[min(max(*q.Offset, 0), len(text)):]
@@ -71,13 +73,13 @@ func (k *Keeper) ask(ctx context.Context, host string, q question) (group.Messag
 	return group.Ask[answer](ctx, k.channel, host, group.Message[question]{Head: q})
 }
 
-// newCall returns a call that sends q together with the number of this host's handover.
+// newCall returns a call that sends the request together with the number of this host's handover.
 func (k *Keeper) newCall(q question) group.Call[answer] {
 	q.Number = k.layer.current.Load().Number
 	return group.NewCall[answer](k.channel, q)
 }
 
-// callAll sends q to all other live hosts.
+// callAll sends the request to all other live hosts.
 func (k *Keeper) callAll(ctx context.Context, q question) ([]group.Result[answer], error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -92,7 +94,7 @@ func unknownHostsError(cause error) error {
 	return fmt.Errorf("the other hosts of the group are not known: %w", cause)
 }
 
-// exchange tells the other hosts which handover this one has, and fetches a newer one. An error means that this host may still lack it.
+// syncHandover compares handover numbers with the other hosts, and fetches a newer handover. After an error, this host may still lack it.
 func (k *Keeper) exchange(ctx context.Context) error {
 	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, answer]{
 		Channel:         k.channel,

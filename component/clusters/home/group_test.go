@@ -25,6 +25,8 @@ func (p partner) Ask(_ context.Context, _ string, request []byte) ([]byte, error
 	return response.Body.Bytes(), nil
 }
 
+// A handover holds the addresses and cookie keys that objects inherit when the gateway's routes move to another cluster. A host that
+// missed the move must fetch the newer handover, even if it needs several messages, and must still have it after a restart.
 func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	newHost := func() *Keeper {
 		return &Keeper{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}

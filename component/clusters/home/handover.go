@@ -13,12 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// handover is what the objects of a new home inherit from their namesakes in the old one. Its entries name their objects by UID. So they
-// have no effect while the old home is served, and none on an object that is deleted and created again.
+// handover makes a change of the home invisible to clients. The home is the Kubernetes cluster that defines the gateway's routes. An
+// object in the new home inherits the IP addresses and sticky sessions of the object with the same name in the old home.
 //
-// A handover is never modified once it is in use. Its JSON is a state file, and is also sent to the other hosts.
+// The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and none on an object that
+// is deleted and created again. A handover is immutable. Its JSON is saved in a file, and sent to the other gateway hosts.
 type handover struct {
-	// Number orders the handovers of a group: the highest one counts. It is 0 if the home was never changed.
+	// Number is the version; the hosts keep the handover with the highest Number. It is 0 if the home was never changed.
 	Number uint64 `json:"number"`
 	// To is the name of the new home.
 	To        string             `json:"to"`
@@ -34,21 +35,21 @@ type objectRef struct {
 	UID    string    `json:"uid"`
 }
 
-// carriedAddresses stand in for the status of a Service or Gateway until the status writer has written them.
+// carriedAddresses overrides the addresses in the status of a Service or Gateway, until headgate has written them to the real status.
 type carriedAddresses struct {
 	objectRef
 	Addresses []netip.Addr `json:"addresses"`
-	// Replaces is what the status said at the change. It is empty unless the cluster was the home before.
+	// Replaces holds the addresses that the status had at the time of the change. It is empty unless the cluster was the home before.
 	Replaces []netip.Addr `json:"replaces,omitempty"`
 }
 
-// carriedSessions keeps the sticky sessions of a Service or route valid; see snapshot.Meta.FormerUID.
+// carriedSessions keeps the sticky sessions of a Service or route valid. Their cookies are keyed with the UID of the original object.
 type carriedSessions struct {
 	objectRef
 	FormerUID string `json:"formerUid"`
 }
 
-// storedSecret is a Secret whose data JSON writes in the clear.
+// storedSecret is a Secret that can be saved. Unlike snapshot.Secret, it does not hide its data in JSON.
 type storedSecret struct {
 	Meta snapshot.Meta     `json:"meta"`
 	Type string            `json:"type"`
@@ -65,14 +66,14 @@ func (s storedSecret) secret() *snapshot.Secret {
 
 func (h *handover) empty() bool { return len(h.Addresses)+len(h.Sessions) == 0 && h.Webhook == nil }
 
-// served is one state of the gateway: the objects, and what was built from them.
+// gatewayState is a set of Kubernetes objects together with the proxy configuration that was built from them.
 type served struct {
 	objects *snapshot.Snapshot
 	result  *compose.Result
 }
 
-// next returns the handover from the present home to the cluster of the given objects. It keeps the entries that apply to the present
-// home, because the hosts go on serving that cluster for a moment, or for good if the change fails.
+// next returns the handover from the current home to the cluster with the given objects. It keeps the entries that apply to the
+// current home, because the hosts go on serving that cluster for a moment, or permanently if the change fails.
 func (h *handover) next(now served, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
 	for _, entry := range h.Addresses {
@@ -101,7 +102,8 @@ func (h *handover) next(now served, objects *snapshot.Snapshot, webhook snapshot
 	return next
 }
 
-// carryAddresses leaves a status alone that another controller has written. The comparison then reports the address as lost.
+// carryAddresses lets successor inherit the addresses of a lease. It does not override a status that another controller has written.
+// The preview of the change then reports the address as lost.
 func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	status := addressStatus(successor)
 	addresses := ipam.Addresses(lease.Served)
@@ -113,7 +115,8 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	}
 }
 
-// withoutFinished drops what the home's own objects have made unnecessary. It returns h itself if there is nothing to drop.
+// withoutFinished drops the addresses that have been written to a status, and the webhook's Secret once the home has its own. It
+// returns h itself if there is nothing to drop.
 func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	next := *h
 	next.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
@@ -131,6 +134,7 @@ func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	return &next
 }
 
+// appliesTo reports whether the object's status is still as it was at the time of the change.
 func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
 	status := addressStatus(object)
 	return status != nil && slices.Equal(status.Addresses, c.Replaces)
@@ -186,7 +190,7 @@ func findSecret(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {
 	return secret
 }
 
-// addressStatus is nil for everything but a Gateway and a Service of type LoadBalancer.
+// addressStatus returns the status of a Gateway or of a Service of type LoadBalancer, and nil for other objects.
 func addressStatus(object snapshot.Object) *snapshot.AddressStatus {
 	switch o := object.(type) {
 	case *snapshot.Gateway:

@@ -19,7 +19,10 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// objectsOf reads manifests as if they had been applied to a cluster, which gives each object a UID of its own.
+// These tests move the gateway's home, the Kubernetes cluster that defines the routes, from blue to green. A handover lets the objects in
+// green inherit the IP addresses and sticky sessions of their counterparts in blue. Both clusters get the manifests from siteManifests.
+
+// objectsOf reads manifests as if they had been applied to the named cluster. The objects' UIDs differ between clusters.
 func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
 	t.Helper()
 	dir := t.TempDir()
@@ -51,7 +54,7 @@ func statusWith(address string) snapshot.AddressStatus {
 	return snapshot.AddressStatus{Addresses: []netip.Addr{netip.MustParseAddr(address)}, Ours: true}
 }
 
-// blueHome has addresses that a new allocation would not choose.
+// blueHome builds the starting state. Its Service and Gateway have addresses that a fresh allocation would not choose.
 func blueHome(t *testing.T, text string) served {
 	t.Helper()
 	objects := objectsOf(t, "blue", text)
@@ -60,13 +63,14 @@ func blueHome(t *testing.T, text string) served {
 	return build(t, objects)
 }
 
+// moveTo makes the cluster with the given objects the home. It returns the new handover, and the state that the gateway then serves.
 func moveTo(t *testing.T, previous *handover, from served, objects *snapshot.Snapshot) (*handover, served) {
 	t.Helper()
 	h := previous.next(from, objects, snapshot.Key{})
 	return h, build(t, withObjects(objects, h.changesTo(objects)))
 }
 
-// pushed returns all that the proxy and the VIP process would get.
+// summarize describes a state for comparison: a hash of each object in the proxy's configuration, and the assigned addresses.
 func pushed(s served) string {
 	var text strings.Builder
 	for _, object := range luastate.NewEncoder().Encode(s.result.Model).Objects() {
@@ -99,7 +103,7 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	}
 }
 
-// With several clusters, a balanced cookie names its cluster by a keyed hash.
+// With several clusters, a sticky cookie in the mode "balanced" contains a keyed hash of its cluster. That key must survive the move.
 func TestBalancedCookiesKeepTheirKey(t *testing.T) {
 	text := strings.Replace(siteManifests(t), "persistent", "balanced", 1)
 	withClusters := func(home string) *snapshot.Snapshot {
@@ -119,7 +123,7 @@ func TestBalancedCookiesKeepTheirKey(t *testing.T) {
 func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	text := siteManifests(t)
 	green := objectsOf(t, "green", text)
-	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.21") // from an earlier time as the home
+	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.21") // a stale address from an earlier time when green was the home
 	h, after := moveTo(t, &handover{}, blueHome(t, text), green)
 	if !strings.Contains(pushed(after), "192.0.2.27") || h.withoutFinished(green) != h {
 		t.Fatalf("the address is not carried over:\n%s", pushed(after))
@@ -130,6 +134,7 @@ func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	}
 }
 
+// The Secret "unused" plays the role of the admission webhook's CA. Green lacks it at first.
 func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
 	text := siteManifests(t)
 	key := snapshot.Key{Namespace: "default", Name: "unused"}
@@ -144,6 +149,7 @@ func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
 	}
 }
 
+// Each case replaces a text in green's manifests, and names the kind of loss that the move must report. A "check" is an access rule.
 func TestLosses(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
@@ -154,7 +160,7 @@ func TestLosses(t *testing.T) {
 		{"a missing path", "path: /admin", "path: /other", "route"},
 		{"a missing password file", "{name: users}", "{name: others}", "route"},
 		{"a missing hostname of a route", "blog.test", "news.test", "route"},
-		{"another winner", "2021-", "2019-", "conflict"},
+		{"another winner", "2021-", "2019-", "conflict"}, // changes a creation time, and the older object wins a conflict
 		{"no password", "nginx.ingress.kubernetes.io/auth-", "example.org/was-", "check"},
 		{"other users", "ada:", "eve:", "check"},
 		{"an open path below a protected one", "Prefix, path: /,", "Prefix, path: /admin/api,", "check"},

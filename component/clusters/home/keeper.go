@@ -1,9 +1,10 @@
-// Package home changes which of several clusters is the home, for a whole group of hosts and without a restart. It also keeps a copy of
-// the home's objects on disk, so that a daemon can start while the home's API server is down.
+// Package home changes which of several Kubernetes clusters is the home, the cluster that defines the gateway's routes. The change
+// applies to all gateway hosts of a group, and needs no restart. The package also keeps a copy of the home's objects on disk, so that
+// a daemon can start while the home's API server is down.
 //
-// A change has three steps. The host that gets the command reads the new cluster, and compares its routes with those that are served.
-// It then gives the other hosts a handover: the addresses and keys that the new cluster's objects inherit. Finally it writes the new
-// home into the group's record, and each host points its watch at that cluster. See docs/reference/clusters.md.
+// A change has three steps. The host that gets the command reads the new cluster, and compares its routes with the current routes. It
+// then gives the other hosts a handover: the addresses and keys that the new cluster's objects inherit. Finally it writes the new home
+// into the replicated clusters.Record, and each host points its watch at that cluster. See docs/reference/clusters.md.
 package home
 
 import (
@@ -38,25 +39,25 @@ const (
 	exchangePeriod = 5 * time.Second
 )
 
-// Daemon is what this component needs besides the component.Host, because it steers the daemon's own source.
+// Daemon holds the dependencies beyond component.Host. This component needs them because it redirects the daemon's main watch.
 type Daemon struct {
-	// Watch reads the home. It is nil if the home is a folder of manifests, or standalone.
+	// Watch reads the home. It is nil if the routes do not come from a cluster.
 	Watch *kubewatch.Source
-	// Guarded provides the snapshots of Watch behind the loss guard.
+	// Guarded provides the snapshots of Watch, with suspicious mass deletions held back.
 	Guarded layers.Source
 	// Clusters manages the other clusters, and the record in which the group stores its home.
 	Clusters *clusters.Manager
 	// Applied returns what the proxy serves, to compare with.
 	Applied func(context.Context) (Baseline, error)
-	// PreviewAbove adds the layers above the given one to a snapshot.
+	// PreviewAbove applies to a snapshot all layers that come after the given layer. A layer adds or changes objects, such as certificates.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
-	// Pointers returns the objects in the proxy with their hashes. known is false if the state log cannot tell.
+	// Pointers returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
 	Pointers func() (pointers map[string]string, known bool)
 }
 
 // Baseline is the state that the proxy serves. The preview of a new home cluster is compared with it.
 type Baseline struct {
-	// Ways says how the pods of each node are reached now.
+	// Ways says for each node how its pods are reached, for example directly or through a NodePort.
 	Ways *reach.Table
 	// Compare builds the objects of another cluster with the given ways to its nodes, and reports what would change in the proxy.
 	Compare func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error)
@@ -71,13 +72,13 @@ type Keeper struct {
 	layer    *layer
 	fallback *fallback
 
-	wake     chan struct{}          // capacity 1: a signal, not a queue
+	wake     chan struct{}          // wakes follow
 	behind   atomic.Bool            // another host has a newer handover
-	applied  atomic.Pointer[string] // the kubeconfig of the last successful sync run
+	applied  atomic.Pointer[string] // the kubeconfig from which the proxy's current routes were read
 	changing sync.Mutex             // held during a change that this host leads
 }
 
-// Component connects the feature to the daemon. Its layer must be the lowest. The Keeper is nil unless the home is a cluster.
+// Component connects the feature to the daemon. Its layer must be applied first. The Coordinator is nil unless the home is a cluster.
 func Component(h *component.Host, d Daemon) (component.Component, *Keeper) {
 	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
@@ -107,7 +108,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Keeper) {
 	c.Stop = component.StopWithSources
 	c.Layer = k.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {
-		k.wakeUp() // a new record causes a build
+		k.wakeUp() // every change of the record causes a build, so check whether the home has changed
 		return r
 	}
 	c.AfterSync = func(run component.Sync) {
@@ -156,7 +157,8 @@ func (k *Keeper) wanted() string {
 	return homeKubeconfig(k.host.CurrentConfig(), chosen)
 }
 
-// record makes a cluster the home of the group. It is no error if the hosts need longer to read it than Update waits.
+// recordHome makes a cluster the home of the group. Once the record has changed, a timeout of Update is not an error, because reading
+// the new home may take longer than Update waits.
 func (k *Keeper) record(ctx context.Context, name string) error {
 	err := k.daemon.Clusters.Update(ctx, func(record *clusters.Record) error {
 		record.Home = name
@@ -169,8 +171,9 @@ func (k *Keeper) record(ctx context.Context, name string) error {
 	return nil
 }
 
-// lostChoice returns the present home if the record has lost it, and otherwise "". That happens when a host that has missed the change
-// shifts traffic, because the newest record wins as a whole. The group must not return to the file's home without a comparison.
+// overwrittenHome returns the current home if it has vanished from the record, and otherwise "". That happens when a host that has
+// missed the change edits the traffic shares, because the newest record wins as a whole. The caller then restores the entry, so that
+// the group does not fall back to the configured home without any checks.
 func (k *Keeper) lostChoice(wanted string) string {
 	reading, _ := k.daemon.Watch.Kubeconfig()
 	name := nameOf(k.host.CurrentConfig(), reading)
@@ -194,7 +197,7 @@ func (k *Keeper) follow(ctx context.Context) error {
 		}
 		name := nameOf(k.host.CurrentConfig(), wanted)
 		reading, _ := k.daemon.Watch.Kubeconfig()
-		// A host that was off learns of the new home first. Without the handover, it would give out new addresses.
+		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		lacksHandover := func() bool { return wanted != reading && name != "" && k.layer.current.Load().To != name }
 		active := name != "" || !k.layer.current.Load().empty()
 		var err error

@@ -18,23 +18,24 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// Both files of this package hold secrets.
+// The files of this package are private, because they contain Secrets.
 const (
 	fileMode   = 0o600
 	folderMode = 0o750
 )
 
-// layer applies the handover to every snapshot, and keeps it on disk.
+// layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk. After another cluster has
+// become the home, which defines the routes, the handover gives its objects the IP addresses and cookie keys of their predecessors.
 type layer struct {
 	*layers.Notifier
 	file    string
 	log     *slog.Logger
 	current *group.Replicated[handover]
-	// base is the snapshot that the loop has read last. It is nil while the handover is empty.
+	// base is the latest snapshot without the handover applied. It is nil while the handover is empty.
 	base atomic.Pointer[snapshot.Snapshot]
 
-	mu      sync.Mutex // guards patched
-	patched map[claim.Key]snapshot.Object
+	mu      sync.Mutex                    // guards patched
+	patched map[claim.Key]snapshot.Object // the modified objects from the last call of Over
 }
 
 func newLayer(file string, log *slog.Logger) *layer {
@@ -63,7 +64,7 @@ func newerHandover(own, received *handover) *handover {
 	return own
 }
 
-// save drops the entries that have done their job, and brings the file up to date.
+// save drops the entries that the cluster's own objects have made unnecessary, and brings the file up to date.
 func (l *layer) save() error {
 	if base := l.base.Load(); base != nil {
 		l.current.Update(func(current *handover) *handover { return current.withoutFinished(base) })
@@ -162,7 +163,7 @@ func withObjects(base *snapshot.Snapshot, objects map[claim.Key]snapshot.Object)
 	}
 	out := *base
 	for name, changes := range byKind {
-		kind, _ := snapshot.KindNamed(name) // find has found objects of it
+		kind, _ := snapshot.KindNamed(name) // the kind is known, because changesTo has looked these objects up
 		kind.Patch(&out, changes)
 	}
 	return &out

@@ -20,9 +20,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Loss is one reason to refuse a change of the home.
+// Loss is something that would stop working if another Kubernetes cluster became the home, the cluster that defines the routes.
+// `headgate clusters home` refuses a change with losses unless it is forced.
 type Loss struct {
-	// Kind is "route", "conflict", "check", "login", "address", "certificate", "endpoints", "host" or "unknown".
+	// Kind is "route", "conflict", "check", "login", "address", "certificate", "endpoints", "host" or "unknown". A check is a piece of
+	// access control, such as a password or an IP allow-list.
 	Kind    string `json:"kind"`
 	Message string `json:"message"`
 }
@@ -51,7 +53,7 @@ func (c *comparison) lose(kind, format string, args ...any) {
 	c.losses = append(c.losses, Loss{Kind: kind, Message: admin.OneLine(fmt.Sprintf(format, args...))})
 }
 
-// indexBy keeps the first element of each key.
+// indexBy builds a map from a list. If several elements have the same key, the first wins.
 func indexBy[K comparable, T any](list []T, key func(T) K) map[K]T {
 	index := make(map[K]T, len(list))
 	for _, element := range slices.Backward(list) {
@@ -79,7 +81,8 @@ func (c *comparison) compareHosts() {
 	}
 }
 
-// matchOf identifies the requests of a route. Messages show only the path, because a condition on a header may hold a token.
+// matchOf returns a key that is equal for routes that match the same requests. It must not be shown, because a condition on a header
+// may contain a token.
 func matchOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
 
 func ownerOf(s model.Source) claim.Key {
@@ -106,11 +109,12 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 	}
 }
 
-// compareRoute takes nil for a route that the next home lacks.
+// compareRoute reports at most one loss for a route. next is nil if the new home lacks the route.
 func (c *comparison) compareRoute(name string, old, next *model.Route) {
 	switch {
 	case next == nil:
-		if old.Unavailable == "" || old.Checks != "" { // a closed route with a check keeps its requests from other routes
+		// even a failing route matters if it has a check, because its requests would fall through to an unprotected route
+		if old.Unavailable == "" || old.Checks != "" {
 			c.lose("route", "%s would disappear", name)
 		}
 	case next.Unavailable != "":
@@ -138,9 +142,10 @@ func routeFor(host *model.Host, path string) *model.Route {
 	return nil
 }
 
-// keepsChecks reports whether next has all the access control of old, unchanged. Nobody can tell whether a changed check is weaker, so
-// every change counts as a loss.
+// keepsChecks reports whether next has all the access control of old, unchanged. There is no general way to tell whether a changed
+// check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
+	// Clients is the IP allow-list, and Closings are the conditions under which the route rejects requests.
 	if old.Clients != "" && old.Clients != next.Clients || len(next.Closings) < len(old.Closings) {
 		return false
 	}
@@ -163,7 +168,7 @@ func isCheck(f model.Filter) bool {
 	return slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Access != filter.Open && k.Zero.Kind() == f.Kind() })
 }
 
-// sameFilter compares what the proxy gets of two filters.
+// sameFilter compares two filters by the JSON that is sent to the proxy.
 func sameFilter(a, b model.Filter) bool {
 	first, firstErr := json.Marshal(a)
 	second, secondErr := json.Marshal(b)
@@ -218,6 +223,7 @@ func portOf(s *model.Stream) string {
 	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
 }
 
+// compareStreams compares the TCP, UDP and TLS passthrough routes.
 func (c *comparison) compareStreams() {
 	streams := indexBy(c.next.result.Model.Streams, portOf)
 	for _, old := range c.old.result.Model.Streams {
@@ -247,7 +253,7 @@ func (c *comparison) compareAddresses() {
 	}
 }
 
-// compareEndpoints looks at all ports of Services that the next home sends traffic to, and at those whose Service it lacks.
+// compareEndpoints reports the working Services that would have no healthy endpoint, or that do not exist in the new home.
 func (c *comparison) compareEndpoints() {
 	before := servingPorts(c.old)
 	after := servingPorts(c.next)
@@ -264,12 +270,13 @@ func (c *comparison) compareEndpoints() {
 	}
 }
 
+// servicePortOf returns an upstream's ID without the "#" suffix that distinguishes variants of the same Service port.
 func servicePortOf(u *model.Upstream) string {
 	port, _, _ := strings.Cut(string(u.ID), "#")
 	return port
 }
 
-// servingPorts says for each port of a Service, such as shop/web/80, whether it has a healthy peer in a cluster that gets traffic.
+// servingPorts says for each port of a Service, such as shop/web/80, whether it has a healthy endpoint in a cluster that gets traffic.
 func servingPorts(s served) map[string]bool {
 	serving := map[string]bool{}
 	for u := range s.result.Model.Upstreams.All() {

@@ -22,20 +22,20 @@ import (
 
 const (
 	fullRightsAdvice = "run `headgate bootstrap` for that cluster without --endpoints-only"
-	// failureGrace is how long the new home may fail to answer before the command gives up.
+	// failureGrace is how long the cluster may fail to respond before the preview gives up.
 	failureGrace = 5 * time.Second
 )
 
-// preview is what a change of the home would do.
+// preview describes what would happen if another Kubernetes cluster became the home, the cluster that defines the gateway's routes.
 type preview struct {
 	report   diffreport.Report
 	result   *compose.Result
-	losses   []Loss
-	handover *handover
+	losses   []Loss    // what would stop working
+	handover *handover // the IP addresses and cookie keys that the new home's objects would inherit
 }
 
-// preview reads a cluster with a watch of its own, and builds it as if it were the home. Password files and ConfigMaps are read only by
-// name, so it builds again until it has all those that the objects reference.
+// preview reads a cluster with a temporary watch, and builds the proxy's configuration as if that cluster were the home. Some Secrets
+// and ConfigMaps are fetched only once a build has found a reference to them, so it repeats the build until no new references appear.
 func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
 	c := k.host.CurrentConfig()
 	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, name), k.host.Version))
@@ -46,7 +46,7 @@ func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
 	defer running.Wait()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	running.Go(func() { _ = watch.Run(ctx) }) // it returns nil
+	running.Go(func() { _ = watch.Run(ctx) }) // Run always returns nil
 
 	var secrets, configMaps []snapshot.Key
 	for {
@@ -95,7 +95,8 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 	}
 }
 
-// compare builds the objects of the named cluster with the handover and all other layers.
+// compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the
+// current configuration.
 func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
 	baseline, err := k.daemon.Applied(ctx)
 	if err != nil {
@@ -105,7 +106,8 @@ func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Sna
 	loop := k.host.Loop()
 	now := served{loop.Objects, loop.Result}
 	if now.result == nil || now.objects == nil {
-		kept, _ := lastgood.Read(k.host.Paths.LastGood) // its keeper reports a damaged file
+		// this file at least has the assigned addresses; the daemon reports damage elsewhere
+		kept, _ := lastgood.Read(k.host.Paths.LastGood)
 		now = served{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
 		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
 			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
@@ -127,8 +129,8 @@ func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Sna
 	return p, nil
 }
 
-// withHome returns the probe results under the names that the nodes have after a change of the home. For example, node-1 becomes
-// blue/node-1, and green/node-1 becomes node-1.
+// withHome returns the table of node reachability with the node names that apply after the change. Nodes of the home have no prefix.
+// So if the home changes from blue to green, node-1 becomes blue/node-1, and green/node-1 becomes node-1.
 func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 	if table == nil || oldHome == newHome {
 		return table

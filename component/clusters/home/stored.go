@@ -16,21 +16,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// copyFormat begins the scope of a copy. Raise it when the snapshot gains a field that controls access, so that an older release refuses
-// the copy instead of ignoring that field. readStoredHome must then convert the earlier formats.
+// copyFormat is the prefix of storedHome.Scope. Increase it when the snapshot gains a field that controls access, so that an older
+// release rejects the copy instead of ignoring that field. readStoredHome must then convert the earlier formats.
 const copyFormat = "format 1"
 
 // versionOfRelease04 matches what release 0.4 wrote in place of copyFormat, such as "0.4.0+1628.ga82aa044fea0".
 var versionOfRelease04 = regexp.MustCompile(`^0\.4\.[^[]*`)
 
-// storedHome is the copy of the home's objects on disk.
+// storedHome is an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. The daemon uses the copy
+// if it starts while that cluster is down.
 type storedHome struct {
-	Scope string `json:"scope"`
+	Scope string `json:"scope"` // the format, and which namespaces and kinds were read
 	// Rules is the rulesDigest of the proxy when the copy was written.
 	Rules   string             `json:"rules"`
 	ReadAt  time.Time          `json:"readAt"`
 	Objects *snapshot.Snapshot `json:"objects"`
-	// Secrets and PeerPasswords hold what the JSON of a snapshot hides. The passwords are in the order of Objects.BGPPeers.
+	// Secrets and PeerPasswords are stored separately, because a snapshot omits secret data from its JSON. The passwords are in the order
+	// of Objects.BGPPeers.
 	Secrets       []storedSecret      `json:"secrets,omitempty"`
 	PeerPasswords []map[string][]byte `json:"peerPasswords,omitempty"`
 }
@@ -57,7 +59,7 @@ func (s storedHome) write(path string) error {
 	return writePrivate(path, slices.Concat([]byte(`{"sha256":"`+digestOf(text)+`","home":`), text, []byte("}\n")))
 }
 
-// readStoredHome returns errors that quote nothing of the file.
+// readStoredHome reads and verifies the copy. Its errors never quote the file, because it contains Secrets.
 func readStoredHome(path string) (*storedHome, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,7 +84,7 @@ func readStoredHome(path string) (*storedHome, error) {
 	return &s, nil
 }
 
-// check says why the copy must not be served.
+// validate returns an error if the copy may be outdated or incomplete. scope and rules are the current values.
 func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bool) error {
 	switch {
 	case s.Scope != scope:
@@ -95,12 +97,13 @@ func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bo
 	return nil
 }
 
-// rulesDigest identifies all objects in the proxy but the upstreams, which change with every pod.
+// rulesDigest hashes the proxy's configuration, given as the name and hash of each object. It leaves out the upstreams, which change
+// with every pod.
 func rulesDigest(pointers map[string]string) string {
 	hash := sha256.New()
 	for _, pointer := range slices.Sorted(maps.Keys(pointers)) {
 		if !strings.HasPrefix(pointer, "upstream/") {
-			_, _ = fmt.Fprintln(hash, pointer, pointers[pointer]) // a hash takes every write
+			_, _ = fmt.Fprintln(hash, pointer, pointers[pointer]) // writing to a hash cannot fail
 		}
 	}
 	return fmt.Sprintf("%x", hash.Sum(nil))
@@ -129,7 +132,7 @@ func withSecretsInUse(s served, configured []snapshot.Key) *snapshot.Snapshot {
 	for _, certificate := range s.result.Model.Certificates {
 		used[string(certificate.ID)] = true
 	}
-	// A host can have several certificates, of which the model has only the best one.
+	// Also keep all TLS Secrets of the served Ingresses. A host name can have several certificates, but the model lists only the best.
 	for _, ingress := range s.objects.Ingresses {
 		if _, ours := slices.BinarySearchFunc(s.result.Served["Ingress"], ingress.Key, snapshot.Key.Compare); ours {
 			for _, tls := range ingress.Spec.TLS {
