@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// Each test run keeps its compiled test binaries in its own folder of the cache. A new run must delete the old folder that a killed
+// run has left behind, but not the folder of a run in progress.
 func TestOnlyTheBinariesOfAKilledRunAreRemoved(t *testing.T) {
 	cache := t.TempDir()
 	startRun := func() (folder string) {

@@ -6,31 +6,32 @@ import (
 	"strings"
 )
 
-// A tier is what one make target runs. Its stages run one after the other.
+// A tier is the set of tests that one make target runs, such as `make test-integration`. Its stages run one after the other.
 type tier struct {
 	name   string
 	stages []stage
 }
 
-// A stage is a set of jobs that may share the machine. All its test binaries are built before its first job starts.
+// A stage is a set of jobs that may run at the same time. A job runs one package's tests or one make command.
+// All test binaries of a stage are built before its first job starts.
 type stage struct {
 	name string
 	// parallel is the number of jobs that run at a time.
 	parallel int
 	// essential means that the later stages cannot run if this one fails.
 	essential bool
-	// rerunSetup allows one rerun of a test that failed by needs.SetupTimedOut alone.
+	// rerunSetup allows one rerun of a test whose only failure was a timeout during its setup (needs.SetupTimedOut).
 	rerunSetup bool
 	jobs       []job
 }
 
-// The folder of a package gives its tier: test/check, test/e2e, test/integration or test/system. All other packages have unit tests,
-// and belong to the first tier unless they are listed here.
+// A package's folder determines its tier: test/check, test/e2e, test/integration or test/system. All other packages have unit tests,
+// which run in `make test` unless they are listed here.
 const (
-	// kernelUnits need root, because they change the kernel's network state. They belong to the third tier.
+	// kernelUnits lists the unit test packages that need root to change the kernel's network state. They run in `make test-system`.
 	kernelUnits = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
-	// kitWithServers start an API server or a CA. They belong to the second tier.
+	// kitWithServers lists the test helper packages that start an API server or a CA. They run in `make test-integration`.
 	kitWithServers = "test/kit/apiserver test/kit/pebble"
 )
 
@@ -39,19 +40,19 @@ var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate
 	`internal/(shell|sorted|spelling|textfile|units)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
-// longWithoutRaces matches the unit tests that simulate hours or draw many inputs. The race detector makes them ten times slower, and
-// the other tests of their packages run the same goroutines under it. They run in `make test`.
+// tooSlowForRaceDetector matches the unit tests that simulate hours or try many random inputs. The race detector would make them ten
+// times slower, and the other tests of their packages cover the same goroutines. They run only in `make test`.
 const longWithoutRaces = `^Test(AServedCertificateNeverGetsWorse|ALastingProblemStaysVisible|ManyLastingProblemsAreNoStorm|` +
 	`WhatIsSalvaged|BadProfilesKeepComing|AChangedEndpointAllocatesNoMoreInALargerSite)$`
 
-// largestSite matches the test that loads about 20,000 objects in one sync run. Beside several API servers, it gets so little CPU
-// time that this run outlasts the usual limit of a wait.
+// largestSiteTest matches the test that loads about 20,000 objects at once. It runs in a quieter stage, because it would get too
+// little CPU time and time out next to several API servers.
 const largestSite = `^TestHostileAnnotations$`
 
 // allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
-// plan returns the tiers of a tree.
+// plan assigns the packages of the source tree to tiers.
 func plan(t tree) []tier {
 	return []tier{
 		checkTier("check", t, targets("unit", "lua-test")),
@@ -63,7 +64,7 @@ func plan(t tree) []tier {
 	}
 }
 
-// checkTier has the cheap checks, which start no server. CI leaves out their unit tests, because `make test` runs them next.
+// checkTier returns a tier of cheap checks that start no server. CI uses the variant without unitTests, because it runs `make test` next.
 func checkTier(name string, t tree, unitTests []job) tier {
 	linters := targets("go-lint", "web-lint", "lua-lint", "shell-lint")
 	checks := withoutIntegrationTests(tests(t.below("test/check")...))
@@ -75,6 +76,7 @@ func checkTier(name string, t tree, unitTests []job) tier {
 }
 
 func basicTier(t tree) tier {
+	// The first argument of below is a folder, and the other arguments list packages to exclude.
 	ofTheKit := append(t.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
 	jobs := withoutIntegrationTests(tests(slices.Concat(t.below("test/e2e"), ofTheKit, t.units())...))
 	return tier{name: "test", stages: []stage{
@@ -86,7 +88,7 @@ func integrationTier(t tree) tier {
 	const (
 		conformance = "test/integration/conformance"
 		hostile     = "test/integration/hostile"
-		// The race detector is only of use where the product runs inside the test, or is built by it.
+		// The race detector helps only in suites that run headgate in the test's process, or that build it themselves.
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
@@ -120,17 +122,17 @@ func systemTier(t tree) tier {
 	const (
 		boot  = "test/system/boot"
 		howto = "test/system/howto"
-		// These two run heartbeats at the product's own pace, so that a busy machine would cause failovers.
+		// These two suites use the real heartbeat intervals, so a busy machine would cause spurious failovers.
 		vip    = "test/system/vip"
 		detect = "test/system/heartbeat"
 	)
-	// An emulated machine keeps one core busy, while the other suites mostly wait. Its clock counts instructions, so that load cannot make
-	// its tests late.
+	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
+	// of other jobs cannot make its tests time out.
 	suites := startWith("test/system/cni test/system/ansible", tests(t.below("test/system", boot, howto, vip, detect)...))
 	severalHosts := slices.Concat(targets("test-kernel QUICK=1"), suites, raced(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
-		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
+		// The scheduler gives each systemd unit of a booted host the same CPU share as this whole run, so other tests would time out.
 		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests(boot)},
 		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
 		// This package runs several edge hosts and API servers at a time by itself.
@@ -168,7 +170,7 @@ func tests(lists ...string) []job {
 	return jobs
 }
 
-// raced is tests with the race detector.
+// raceJobs is like testJobs, but enables the race detector.
 func raced(lists ...string) []job {
 	jobs := tests(lists...)
 	for i := range jobs {
@@ -177,7 +179,7 @@ func raced(lists ...string) []job {
 	return jobs
 }
 
-// targets returns a job for each call of make.
+// makeJobs returns one job per argument. Each argument is a command line for make, such as "test-kernel QUICK=1".
 func targets(calls ...string) []job {
 	var jobs []job
 	for _, arguments := range calls {

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// A tier is the set of jobs that one make target runs. This test makes sure that no package's tests are left out of all tiers.
 func TestEveryTestBelongsToATier(t *testing.T) {
 	tree, err := readTree(t.Context(), "../..")
 	if err != nil {
@@ -23,6 +24,7 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 			}
 		}
 	}
+	// A job covers its package if it has no -run filter, and if the tests that it skips are integration tests or run in another job.
 	runsOrdinaryTests := func(j job) bool {
 		anotherRunsTheRest := slices.ContainsFunc(jobsOf[j.pkg], func(other job) bool { return other.run == j.skip })
 		return j.run == "" && (j.skip == integrationTests || anotherRunsTheRest)
@@ -57,6 +59,8 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 	}
 }
 
+// Packages with the same base name, such as config and vip/config, would produce test binaries of the same name.
+// They must be compiled in separate batches, and so must packages with the race detector.
 func TestPackagesOfOneNameAreCompiledApart(t *testing.T) {
 	jobs := slices.Concat(tests("config vip/config vip/arp"), raced("vip/addr"), targets("build"))
 	var got [][]string

@@ -2,12 +2,13 @@ package main
 
 import "strings"
 
-// proxyTier has the tests whose results depend on the build of nginx. `make test-proxy` names that proxy in HEADGATE_TEST_PROXY.
-// docs/design/0027-nginx-structures.md says which of them covers each write into nginx's memory.
+// proxyTier selects the tests whose results depend on the version and build of nginx. `make test-proxy` runs them with the nginx
+// binary in HEADGATE_TEST_PROXY. headgate's Lua code writes to some of nginx's internal structures, and
+// docs/design/0027-nginx-structures.md lists the test that covers each write.
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},
-		// The ModSecurity module fits only the machine's own nginx, on which `make test` runs that case.
+		// The installed ModSecurity module works only with the machine's own nginx, so only `make test` runs that case.
 		{pkg: "test/e2e/failures", skip: "TestReasonsOfTheGateway/firewall-denied"},
 		{pkg: "test/integration/applications"},
 		{pkg: "test/integration/balancing", skip: "AfterEightReloads"},
@@ -29,6 +30,7 @@ func proxyTier() tier {
 }
 
 // testsNamed returns a job for the tests whose names match one of the patterns, which are separated by white space.
+// A pattern may be part of a word: "Retr" matches both "Retry" and "Retries".
 func testsNamed(pkg, patterns string) job {
 	return job{pkg: pkg, run: strings.Join(strings.Fields(patterns), "|")}
 }

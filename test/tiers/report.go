@@ -25,7 +25,7 @@ func (r result) progressLine() string {
 	return fmt.Sprintf("%-4s %4.0f s %4.0f s CPU  %s", verdict, r.wall.Seconds(), r.cpu.Seconds(), r.job)
 }
 
-// report prints the end of a run: skipped tests, flaky tests, failures and totals.
+// report prints the summary of a test run: skipped tests, flaky tests, failures and totals.
 func report(out io.Writer, results []result, took, cpu time.Duration) {
 	var skipped, flaky, details, further []string
 	var passed, failed int
@@ -54,10 +54,11 @@ func report(out io.Writer, results []result, took, cpu time.Duration) {
 	_, _ = fmt.Fprintf(out, "%s%d passed, %d failed, %d skipped\n", text, passed, failed, len(skipped))
 }
 
+// describeFailure formats a failure with a few lines of output, the path of its log, and the command to rerun it.
 func describe(r result, f failure) string {
 	lines := f.lines
 	if len(lines) > linesPerFailure {
-		// The first message is often the cause, and the last one is what ended the test.
+		// Keep the first and the last lines. The first message is often the cause, and the last message ended the test.
 		const half = linesPerFailure / 2
 		lines = append(lines[:half:half], lines[len(lines)-half:]...)
 	}

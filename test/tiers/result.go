@@ -14,10 +14,10 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// A result is the outcome of one job.
+// A result is the outcome of one job, which runs a package's tests or a make command.
 type result struct {
 	job       job
-	log       string
+	log       string // path of the log file
 	wall, cpu time.Duration
 
 	passed   int // tests and subtests
@@ -28,7 +28,7 @@ type result struct {
 
 type failure struct {
 	test  string   // "" if the job failed outside any test
-	lines []string // the assertions that failed, or else the lines of the output that say most
+	lines []string // the failed assertions, or else an excerpt of the output
 }
 
 type skip struct{ test, reason string }
@@ -78,11 +78,12 @@ var (
 	// testMessage matches the first line that t.Log, t.Error or t.Skip prints.
 	testMessage = regexp.MustCompile(`^\s+(\w+\.go):(\d+): `)
 	logCall     = regexp.MustCompile(`\.Logf?\(`)
-	// harnessLog matches what the harnesses log on behalf of a test, so that the source line shows no call of Log.
+	// harnessLog matches the log messages of test helpers. t.Helper attributes them to the calling line, where logCall finds no Log call.
 	harnessLog = regexp.MustCompile(`(its end|\.log|journal of \S+):$|: 0 of \d+ requests failed|in its own process|\[rapid\] draw`)
 )
 
-// assertions returns the messages in a test's output, without those that are known to be mere logs.
+// extractAssertions returns the failure and skip messages in a test's output. Go prints t.Log and t.Error in the same format, so the
+// function reads the source line of each message, and drops the message if that line calls Log.
 func assertions(output, folder string) []string {
 	var found []string
 	lines := strings.Split(output, "\n")
@@ -97,11 +98,11 @@ func assertions(output, folder string) []string {
 		}
 		found = append(found, message)
 	}
-	// These name the cause, but are not messages of the testing package.
+	// Put panics and failed testscript commands first. They show the cause, but do not have the format of testMessage.
 	return append(crashOrScriptFailure.FindAllString(output, 2), found...)
 }
 
-// sourceLine returns "" for a file of another package.
+// sourceLine returns one line of a source file. It returns "" if the file is missing, for example because it is in another package.
 func sourceLine(file, number string) string {
 	text, _ := os.ReadFile(file)
 	lines := strings.Split(string(text), "\n")
@@ -116,7 +117,7 @@ var (
 	firstSignOfFailure   = regexp.MustCompile(`^(panic: |fatal error: |\s*--- FAIL|(Failure|Error) (->|→)|\S+\.\w+:\d+:\d+: )`)
 )
 
-// telltaleLines picks a few lines of output that has no known structure: those from the first sign of a failure, or the last ones.
+// failureExcerpt picks a few lines of unstructured output. It starts at the first sign of a failure, or else takes the last lines.
 func telltaleLines(output string) []string {
 	lines := strings.FieldsFunc(output, func(r rune) bool { return r == '\n' })
 	if first := slices.IndexFunc(lines, firstSignOfFailure.MatchString); first >= 0 {
@@ -133,7 +134,7 @@ func (r *result) failUnexpectedSkips() {
 	}
 }
 
-// testsWithOnlySetupTimeouts returns the top-level tests that have failed for no other reason, in any of their subtests.
+// testsWithOnlySetupTimeouts returns the top-level tests whose failures, including those of subtests, are all timeouts during setup.
 func (r result) testsWithOnlySetupTimeouts() []string {
 	var timedOut, faulty []string
 	for _, f := range r.failures {

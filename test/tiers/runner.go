@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A runner builds and runs the jobs of stages.
+// A runner runs the test suite one stage at a time. A stage is a set of parallel jobs, and a job is one package's tests or a make command.
 type runner struct {
 	root      string // the absolute path of the repository
 	logs      string // the folder of the log files, relative to root
 	cache     string // the absolute path of the folder that keeps test binaries between runs
-	skipsFail bool
+	skipsFail bool   // count unexpected skips as failures, as CI does
 
 	printing sync.Mutex // guards out
 	out      io.Writer
@@ -48,7 +48,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	compiling := time.Since(started)
 	forEach(ctx, s.jobs, s.parallel, func(i int, j job) {
 		switch {
-		case j.pkg == "":
+		case j.pkg == "": // a make command
 			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
 		case compileFailures[j.String()].failed():
 			results[i] = compileFailures[j.String()]
@@ -57,6 +57,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		}
 		r.printf("%s\n", results[i].progressLine())
 	})
+	// Reruns happen one at a time after all jobs, when the machine is idle.
 	forEach(ctx, s.jobs, 1, func(i int, j job) {
 		if s.rerunSetup {
 			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.of(j))
@@ -81,7 +82,7 @@ func forEach(ctx context.Context, jobs []job, limit int, do func(int, job)) {
 	_ = group.Wait() // no call returns an error
 }
 
-// runCommand runs a command that is judged by its exit code alone.
+// runCommand runs a command that passes if its exit code is 0.
 func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 	res, output, err := r.execute(j, cmd, j.fileName())
 	if err != nil {
@@ -94,7 +95,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
 	if withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/") {
-		// These tests make much garbage on a small heap, and start no daemon that would inherit the setting.
+		// Collect garbage less often. These tests allocate a lot on a small heap, and start no daemon that would inherit the setting.
 		cmd.Env = append(cmd.Env, "GOGC=600")
 	}
 	res, output, exitErr := r.execute(j, cmd, logName)

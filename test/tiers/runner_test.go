@@ -10,13 +10,15 @@ import (
 	"headgate/test/kit/needs"
 )
 
+// samplePreamble begins each generated test file. Its firstRun returns true only once, so that a test can pass at its rerun.
 const samplePreamble = `package sample
 import ("os"; "testing")
 func firstRun() bool { return os.Mkdir("ran", 0o700) == nil }
 var _ testing.T
 `
 
-// Each case builds and runs a real package, and looks at the last 60 lines of the report.
+// Each case makes the test runner build and run a generated package. The wanted text must be in the last 60 lines of the report,
+// because CI may show no more than that.
 func TestReportOfAStage(t *testing.T) {
 	const timeout = `t.Fatal("` + needs.SetupTimeout + `no host")`
 	for name, c := range map[string]struct {
@@ -81,6 +83,7 @@ func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 	}
 }
 
+// runSamplePackage runs the given test source as the package "sample", and returns the part of the report that CI would show.
 func endOfReport(t *testing.T, cache, source string) string {
 	t.Helper()
 	r := &runner{root: t.TempDir(), logs: "build/logs", cache: cache, out: io.Discard, skipsFail: true}
@@ -98,7 +101,7 @@ func endOfReport(t *testing.T, cache, source string) string {
 	}
 	var out strings.Builder
 	report(&out, results, 0, 0)
-	const linesAfterTheReport = 3 // of this command and of make
+	const linesAfterTheReport = 3 // the runner and make print these when they exit
 	lines := strings.SplitAfter(out.String(), "\n")
 	return strings.Join(lines[max(0, len(lines)-60+linesAfterTheReport):], "")
 }
