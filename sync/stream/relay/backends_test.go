@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
+// New TCP connections are split among the backends by weight, regardless of how many peers (endpoints) each has. Backends without
+// peers keep their share, here 3 of 10, and those connections are closed. Each test pod sends its name first.
 func TestBackendsShareByWeight(t *testing.T) {
 	l := startRelay(t, 1000)
 	s, u := l.stream(model.TCP), l.stream(model.UDP)
@@ -19,7 +21,7 @@ func TestBackendsShareByWeight(t *testing.T) {
 	u.Backends = []Backend{{Upstream: "a", Weight: 1, Peers: peersAt(l.udpPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(l.udpPod("b"))}}
 	got := map[string]int{}
 	for range 20 {
-		l.load(s, u) // must not start the round again
+		l.load(s, u) // a reload must not reset the round-robin position
 		line, _ := l.dial(s).in.ReadString('\n')
 		got[line]++
 	}
@@ -27,6 +29,8 @@ func TestBackendsShareByWeight(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 
+	// A UDP session stays with its backend until that backend is removed. expect takes the text to send and the expected reply.
+	// A UDP session stays with its backend until that backend is removed.
 	first := l.dial(u)
 	l.expect(first, "1", "a1")
 	l.expect(first, "2", "a2")
@@ -36,6 +40,7 @@ func TestBackendsShareByWeight(t *testing.T) {
 	l.expect(first, "4", "b4")
 }
 
+// With session affinity, both connections of a client go to the same backend ("aa" or "bb"), and clients are split about 3:1.
 func TestAffinityKeepsTheBackend(t *testing.T) {
 	var s split
 	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, 0)
@@ -48,6 +53,7 @@ func TestAffinityKeepsTheBackend(t *testing.T) {
 	}
 }
 
+// A stream may list its peers and its PROXY protocol version directly, without a "backends" list.
 func TestTableWithoutBackendsLoads(t *testing.T) {
 	l := startRelay(t, 10)
 	s := l.stream(model.TCP)

@@ -10,11 +10,13 @@ import (
 	"headgate/internal/sorted"
 )
 
+// numbered returns a distinct address for each n. Its port is n, so a test can identify a peer (endpoint) by its port.
 func numbered(n int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), uint16(n))
 }
 
-// picks returns the number of the peer for each of 600 clients.
+// picks lets the balancer choose a peer for each of 600 clients. It returns the number of each client's peer, and how many clients
+// each of the peers 0 to 3 got.
 func picks(b *balancer, now time.Time) (all []uint16, counts [4]int) {
 	for i := range 600 {
 		p, _ := b.pick(numbered(i).Addr(), nil, now)
@@ -24,22 +26,25 @@ func picks(b *balancer, now time.Time) (all []uint16, counts [4]int) {
 	return all, counts
 }
 
+// A peer that has just failed gets no clients. If both peers have failed, or both have recovered, their weights of 1:2 apply.
 func TestWeightsAndFailures(t *testing.T) {
 	var b balancer
 	now := time.Now()
 	b.update(Backend{Peers: []Peer{{numbered(1), 1}, {numbered(2), 2}}}, 0)
 	b.avoid(numbered(2), now)
 	if _, counts := picks(&b, now); counts[1] != 600 {
-		t.Errorf("beside a failed peer: %v", counts)
+		t.Errorf("after peer 2 failed, the clients per peer are %v, want all on peer 1", counts)
 	}
 	b.avoid(numbered(1), now)
 	for _, when := range []time.Time{now, now.Add(2 * avoidFor)} {
 		if _, counts := picks(&b, when); counts != [4]int{0, 200, 400} {
-			t.Errorf("with equal health: %v", counts)
+			t.Errorf("with equally healthy peers, the clients per peer are %v, want a ratio of 1:2", counts)
 		}
 	}
 }
 
+// With session affinity, two hosts choose the same peer for a client, and a client keeps its peer until the affinity expires. The last
+// argument of update is the maximum number of clients to remember.
 func TestAffinity(t *testing.T) {
 	var here, elsewhere balancer
 	now := time.Now()
@@ -60,6 +65,8 @@ func TestAffinity(t *testing.T) {
 	}
 }
 
+// The relay's table holds only the best available peers: healthy peers, else draining peers, else peers that are down. Each round
+// drops the best remaining peer. The two streams have the same key, so the table holds only one of them.
 func TestTableHasTheBestPeers(t *testing.T) {
 	peers := []model.Peer{{Address: numbered(0), Weight: 1}, {Address: numbered(1), Weight: 1, Draining: true}, {Address: numbered(2), Weight: 1, Down: true}}
 	for i := range peers {

@@ -10,7 +10,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// inTwoClusters returns a backend with the peers 0 to 2 in blue, and peer 3 in green. Blue has the weight that green leaves of 100.
+// inTwoClusters returns a backend whose peers (endpoints) are in two clusters: peers 0 to 2 in "blue", and peer 3 in "green". Blue's
+// weight is 100 minus green's weight.
 func inTwoClusters(green model.ClusterShare, affinity time.Duration) Backend {
 	green.Name = "green"
 	shares := []model.ClusterShare{{Name: "blue", Weight: 100 - green.Weight}, green}
@@ -22,6 +23,7 @@ func inTwoClusters(green model.ClusterShare, affinity time.Duration) Backend {
 	return table.Streams[0].allBackends()[0]
 }
 
+// The table maps green's share to the number of clients, out of 600, that each of the four peers should get.
 func TestClustersShareConnections(t *testing.T) {
 	var b balancer
 	for green, want := range map[model.ClusterShare][4]int{
@@ -34,6 +36,8 @@ func TestClustersShareConnections(t *testing.T) {
 	}
 }
 
+// The table maps green's share to the index of the attempt that should reach green. -1 means never: a cluster with weight 0 gets
+// retries only if it is a standby.
 func TestRetriesReachAnotherCluster(t *testing.T) {
 	for green, wantAt := range map[model.ClusterShare]int{{Weight: 1}: 1, {Standby: true}: 2, {}: -1} {
 		var b balancer
@@ -53,6 +57,7 @@ func TestRetriesReachAnotherCluster(t *testing.T) {
 	}
 }
 
+// When all weight moves to green, clients with session affinity stay with their blue peers until the affinity expires.
 func TestBoundClientsSurviveAShift(t *testing.T) {
 	var b balancer
 	now := time.Now()

@@ -17,7 +17,8 @@ import (
 
 const waitTimeout = time.Minute
 
-// lab is a relay in the test's process.
+// lab is the fixture of this package's tests. It runs a relay (the TCP and UDP proxy) inside the test process, and provides fake pods
+// and clients. dir holds the relay's sockets and its access log.
 type lab struct {
 	*testing.T
 	dir string
@@ -29,7 +30,7 @@ func startRelay(t *testing.T, maxConnections int) lab {
 	return l
 }
 
-// run starts a relay, which ends with stop or with the test.
+// run starts a relay and waits until it is ready. The relay runs until stop is called or the test ends.
 func (l lab) run(c Config) (stop func()) {
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	c.Dir, c.Loops, c.TLSArgs, c.Ready, c.Log = l.dir, 2, []string{asChild}, func() { close(ready) }, slog.New(slog.DiscardHandler)
@@ -57,6 +58,7 @@ func (l lab) check(err error) {
 	}
 }
 
+// load replaces the relay's configuration with the given streams, and returns its status.
 func (l lab) load(streams ...Stream) Status {
 	l.Helper()
 	return l.loadTable(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
@@ -71,6 +73,7 @@ func (l lab) loadTable(t Table) Status {
 	return status
 }
 
+// await polls the status of the streams until done returns true. On a timeout it fails the test with the description.
 func (l lab) await(what string, ok func([]StreamStatus) bool) {
 	l.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; <-time.After(5 * time.Millisecond) {
@@ -85,7 +88,8 @@ func (l lab) await(what string, ok func([]StreamStatus) bool) {
 	}
 }
 
-// free returns an address that nobody listens on, and that no other test gets: its port stays taken on 127.0.0.1.
+// free returns an address on which nothing listens. The same port is kept open on 127.0.0.1, so that the kernel does not assign it to
+// another test.
 func (l lab) free(transport model.Transport) netip.AddrPort {
 	reserve := l.pod
 	if transport == model.UDP {
@@ -94,6 +98,7 @@ func (l lab) free(transport model.Transport) netip.AddrPort {
 	return netip.AddrPortFrom(netip.MustParseAddr("127.18.0.1"), reserve("").Port())
 }
 
+// stream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
 func (l lab) stream(transport model.Transport, peers ...netip.AddrPort) Stream {
 	return Stream{Key: Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.free(transport), Transport: transport}, Peers: peersAt(peers...)}
 }
@@ -105,6 +110,7 @@ func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
 	return peers
 }
 
+// serve starts a TCP server that calls handle for each connection, and returns its address.
 func (l lab) serve(handle func(*net.TCPConn)) netip.AddrPort {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	l.check(err)
@@ -120,7 +126,7 @@ func (l lab) serve(handle func(*net.TCPConn)) netip.AddrPort {
 	return netip.MustParseAddrPort(listener.Addr().String())
 }
 
-// pod says its name, and then echoes.
+// pod starts a TCP server that sends its name and a newline, and then echoes all input.
 func (l lab) pod(name string) netip.AddrPort {
 	return l.serve(func(c *net.TCPConn) {
 		_, _ = io.WriteString(c, name+"\n")
@@ -128,7 +134,7 @@ func (l lab) pod(name string) netip.AddrPort {
 	})
 }
 
-// udpPod echoes after its name.
+// udpPod starts a UDP server that replies to each datagram with its name followed by that datagram.
 func (l lab) udpPod(name string) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	l.check(err)
@@ -151,7 +157,7 @@ type client struct {
 	in *bufio.Reader
 }
 
-// dial returns a closed client if the connection is reset at once.
+// dial connects to the stream's address. If that fails, for example on an immediate reset, it returns a client that is already closed.
 func (l lab) dial(s Stream) client {
 	c, err := net.Dial(string(s.Transport), s.Address.String())
 	if err != nil {
@@ -163,7 +169,7 @@ func (l lab) dial(s Stream) client {
 	return client{c, bufio.NewReader(c)}
 }
 
-// expect sends text, and compares what comes back; "" stands for the end of the connection.
+// expect sends text and checks that the next bytes received are want. An empty want means that the connection must be closed.
 func (l lab) expect(c client, text, want string) {
 	l.Helper()
 	_, _ = io.WriteString(c, text)

@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// A single address wins over the wildcard of its port, and need not be on this host. UDP replies come from where the client has written to.
+// Several streams listen on port 53. A stream with a specific address takes precedence over the wildcard address, and may use an
+// address that this host does not have. UDP replies must come from the address that the client sent to.
 func TestAddressesOfAPort(t *testing.T) {
 	l, n := lab{T: t}, netns.New(t)
 	var table Table
@@ -25,6 +26,7 @@ func TestAddressesOfAPort(t *testing.T) {
 	}
 	encoded, err := json.Marshal(table)
 	l.check(err)
+	// The relay is assembled by hand, because its event loop must run inside the network namespace.
 	r, err := newRelay(Config{Loops: 1, MaxConnections: 100, Log: slog.New(slog.DiscardHandler)})
 	l.check(err)
 	r.folder = folder{noFD, noFD, noFD}
@@ -43,6 +45,7 @@ func TestAddressesOfAPort(t *testing.T) {
 		return err
 	}))
 	l.echoDatagrams(pod, "pod ")
+	// The pod listens only on UDP, so the TCP connections are counted and then closed.
 	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
 		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
 			var c client
@@ -53,6 +56,7 @@ func TestAddressesOfAPort(t *testing.T) {
 			l.expect(c, "hi", want)
 		}
 	}
+	// got has one digit per stream, its connection count: five TCP streams, then five UDP streams. Only the first three of each were dialed.
 	got := ""
 	for _, s := range r.status().Streams {
 		got += fmt.Sprint(s.Connections) + s.Error

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Both name the same flow.
+// These PROXY protocol headers, in version 1 and version 2, both describe a connection from 192.0.2.1:4660 to 198.51.100.2:443.
 const (
 	headerV1 = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
 	headerV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
@@ -17,7 +17,9 @@ const (
 
 func TestParseProxyHeader(t *testing.T) {
 	const named = "{192.0.2.1:4660 198.51.100.2:443}"
+	// A header without addresses (UNKNOWN, or LOCAL in version 2) yields the flow that was passed to the parser.
 	own := fmt.Sprint(flow{})
+	// Each case is a valid header and the expected flow. Every truncation of the header must be reported as incomplete.
 	for _, c := range [][2]string{
 		{headerV1, named}, {headerV2, named},
 		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", named}, // with a TLV
@@ -34,6 +36,7 @@ func TestParseProxyHeader(t *testing.T) {
 			}
 		}
 	}
+	// These headers are malformed. The last three have a line that is too long, too few bytes for IPv6 addresses, and version 3.
 	for _, header := range []string{
 		"x", "PROXY \r\n", "PROXY TCP4 192.0.2.1\r\n", "PROXY TCP4 192.0.2.1 192.0.2.2 1 65536\r\n", "PROXY TCP6 fe80::1%\n ::1 1 2\r\n",
 		"PROXY " + strings.Repeat("x", 101), signatureV2 + "\x21\x21\x00\x01x", signatureV2 + "\x31\x11\x00\x00",
@@ -44,6 +47,7 @@ func TestParseProxyHeader(t *testing.T) {
 	}
 }
 
+// Any flow that the parser accepts must survive being encoded and parsed again, in both versions.
 func FuzzProxyHeader(f *testing.F) {
 	for _, seed := range []string{headerV1, headerV2, "PROXY TCP6 2001:db8::1 ::ffff:192.0.2.1 1 2\r\n"} {
 		f.Add([]byte(seed))

@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Connections share pipe and buffer, and their receivers are slower than their senders.
+// The connections of an event loop share one pipe and one buffer. Their data must not get mixed up, even when the receivers are slower
+// than the senders.
 func TestBytesArriveUnchanged(t *testing.T) {
 	const clients, size = 6, 8 << 20
 	l := startRelay(t, 100)
@@ -44,6 +45,8 @@ func TestBytesArriveUnchanged(t *testing.T) {
 	})
 }
 
+// A TCP reset (close with linger 0) from the backend or from the client releases the connection. Data sent before the reset still
+// arrives. In this file, an empty last argument of sendAndExpect means that the connection must be closed.
 func TestResetsEndConnections(t *testing.T) {
 	l := startRelay(t, 100)
 	rude := l.stream(model.TCP, l.serve(func(c *net.TCPConn) {
@@ -67,12 +70,13 @@ func TestResetsEndConnections(t *testing.T) {
 	l.await("all ended", func(got []StreamStatus) bool { return got[0].Active == 0 && got[1].Active == 0 })
 }
 
+// Open connections keep working when the stream's peers (endpoints) are replaced or removed, and when the stream itself is removed.
 func TestChangesKeepConnections(t *testing.T) {
 	l := startRelay(t, 200)
 	s := l.stream(model.TCP, l.pod("a"))
 	l.load(s)
 	var old []client
-	for range 40 { // enough for both loops
+	for range 40 { // enough to put connections on both event loops
 		old = append(old, l.dial(s))
 		l.expect(old[len(old)-1], "", "a\n")
 	}
@@ -89,6 +93,7 @@ func TestChangesKeepConnections(t *testing.T) {
 	}
 }
 
+// The first peer is dead. Only the stream with Retry reaches the second peer, and its access log line lists both.
 func TestRetryAndAccessLog(t *testing.T) {
 	l := startRelay(t, 100)
 	dead, alive := l.free(model.TCP), l.pod("a")
@@ -106,6 +111,7 @@ func TestRetryAndAccessLog(t *testing.T) {
 	})
 }
 
+// The pod echoes its input, so the client sees the PROXY header that the relay sent to the pod.
 func TestProxyProtocol(t *testing.T) {
 	l := startRelay(t, 100)
 	s := l.stream(model.TCP, l.pod("a"))
@@ -115,6 +121,7 @@ func TestProxyProtocol(t *testing.T) {
 	from := netip.MustParseAddrPort(c.LocalAddr().String())
 	l.expect(c, "", fmt.Sprintf("a\nPROXY TCP4 %s %s %d %d\r\n", from.Addr(), s.Address.Addr(), from.Port(), s.Address.Port()))
 
+	// Each incoming version, written in two pieces, is converted to each outgoing version (0 means no header).
 	s.AcceptProxy = true
 	for version, want := range []string{"", headerV1, headerV2} {
 		s.SendProxy = uint8(version)
@@ -128,6 +135,7 @@ func TestProxyProtocol(t *testing.T) {
 	l.expect(l.dial(s), "GET / HTTP/1.1\r\n", "")
 }
 
+// Source ranges are checked against the real client IP, not the IP in the PROXY header. An empty list denies everyone.
 func TestSourceRanges(t *testing.T) {
 	l := startRelay(t, 100)
 	s := l.stream(model.TCP, l.pod("a"))
@@ -137,7 +145,7 @@ func TestSourceRanges(t *testing.T) {
 		want    string
 	}{
 		{[]netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, "a\n"},
-		{[]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, ""}, // which the header claims
+		{[]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, ""}, // contains the client IP in the PROXY header
 		{[]netip.Prefix{}, ""},
 	} {
 		s.Sources = c.sources
@@ -147,6 +155,7 @@ func TestSourceRanges(t *testing.T) {
 	l.await("denied", func(got []StreamStatus) bool { return got[0].Denied == 2 })
 }
 
+// A port that is in use affects only its own stream, and the relay binds the port as soon as it is free.
 func TestPortInUse(t *testing.T) {
 	l := startRelay(t, 100)
 	taken, other := l.stream(model.TCP, l.pod("a")), l.stream(model.TCP, l.pod("b"))
@@ -161,6 +170,7 @@ func TestPortInUse(t *testing.T) {
 	l.expect(l.dial(taken), "", "a\n")
 }
 
+// One namespace gets only 4 of the relay's 8 connections, which leaves room for other namespaces.
 func TestShareOfANamespace(t *testing.T) {
 	l := startRelay(t, 8)
 	greedy, other := l.stream(model.TCP, l.pod("a")), l.stream(model.TCP, l.pod("b"))
@@ -173,6 +183,7 @@ func TestShareOfANamespace(t *testing.T) {
 	l.expect(l.dial(other), "", "b\n")
 }
 
+// clientHello returns the bytes of a TLS ClientHello with the given server name (SNI).
 func clientHello(name string) string {
 	near, far := net.Pipe()
 	defer func() { _ = far.Close() }()
@@ -182,6 +193,7 @@ func clientHello(name string) string {
 	return string(b[:n])
 }
 
+// Streams on one address are selected by SNI, ignoring case. The wildcard matches a single label.
 func TestServerNames(t *testing.T) {
 	l := startRelay(t, 100)
 	exact, wild := l.stream(model.TCP, l.pod("exact")), l.stream(model.TCP, l.pod("wild"))
@@ -196,6 +208,8 @@ func TestServerNames(t *testing.T) {
 	l.expect(l.dial(exact), "GET / HTTP/1.1\r\n", "")
 }
 
+// When a stream switches from a NodePort to direct pod addresses, an open UDP session stays with the NodePort for as long as that is
+// listed in BypassedNodePorts.
 func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	l := startRelay(t, 100)
 	nodePort, pod := l.udpPod("node"), l.udpPod("pod")
@@ -215,6 +229,8 @@ func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	l.expect(c, "4", "pod4")
 }
 
+// A UDP session skips a dead peer, and then stays with its peer until that is removed. The test also covers PROXY headers and source
+// ranges.
 func TestUDP(t *testing.T) {
 	l := startRelay(t, 100)
 	a, b := l.udpPod("a"), l.udpPod("b")
@@ -232,7 +248,7 @@ func TestUDP(t *testing.T) {
 
 	s.AcceptProxy, s.SendProxy = true, 2
 	l.load(s)
-	header := strings.Replace(headerV2, "\x21\x11", "\x21\x12", 1)
+	header := strings.Replace(headerV2, "\x21\x11", "\x21\x12", 1) // changes the transport from TCP to UDP
 	l.expect(l.dial(s), header+"4", "b"+header+"4")
 	s.Sources = []netip.Prefix{}
 	l.load(s)

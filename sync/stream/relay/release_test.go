@@ -6,7 +6,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// During an upgrade, the old stream process leaves this description of its open sockets to the new binary.
+// During an upgrade, the old relay process passes a JSON description of its open sockets to the new binary. This binary must be able
+// to read a sample that release 0.4 wrote.
 func TestHandoverOfRelease04(t *testing.T) {
 	handover := samples.Decode[state](t, samples.File(t, "testdata/0.4/handover.json"))
 	if handover.Format != StateFormat {
@@ -15,6 +16,7 @@ func TestHandoverOfRelease04(t *testing.T) {
 	samples.Decode[Table](t, handover.Table)
 }
 
+// A line of release 0.4's access log must still match the current format.
 func TestAccessLogOfRelease04(t *testing.T) {
 	samples.Decode[entry](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/log/stream.log"))
 }

@@ -10,20 +10,23 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// tlsUser is a listener that terminates TLS, or the identity of backends that expect it.
+// tlsUser is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
+// clients, or the TLS identity that is used to connect to a backend.
 type tlsUser struct {
 	listener model.ListenerID
 	identity model.BackendTLSID
 }
 
-// handshake is the step in which the child takes one socket of a connection. From then on, that side is a Unix socket with plain text.
+// handshake is the state of a TLS handshake in progress. The relay does no TLS itself: it passes the TCP socket to a child process
+// (see tlsChild), and replaces that side of the connection with a Unix socket on which the child exchanges the plaintext.
 type handshake struct {
+	// WithPeer is true for a handshake with the peer (the backend endpoint), and false for a handshake with the client.
 	WithPeer bool `json:"WithPeer"`
-	// Given is set once the child has the socket.
+	// SentToChild is set once the socket has been passed to the child process.
 	Given bool `json:"Given"`
 }
 
-// complainEvery bounds the log lines of one stream about its peers.
+// complainEvery limits the TLS warnings in the log: each stream gets at most one per interval.
 const complainEvery = 10 * time.Second
 
 func (c *connection) beginHandshake(l *loop, h *handshake) {
@@ -38,10 +41,12 @@ func (c *connection) handshakeSide() *side {
 	return &c.Front
 }
 
-// offer gives the socket to the child. While that is busy or starts again, each sweep repeats it.
+// offer passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection stays
+// as it is, and sweepHandshake tries again.
 func (c *connection) offer(l *loop) {
 	s := c.handshakeSide()
 	user := tlsUser{listener: c.service.Listener}
+	// The preface holds the bytes already read from the client, or the PROXY header to send to the peer before the handshake.
 	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
 		user, preface = tlsUser{identity: c.backend.Identity}, c.proxyHeader()
@@ -57,7 +62,7 @@ func (c *connection) offer(l *loop) {
 		c.complain(l, err.Error())
 		return
 	}
-	l.unwatch(s.FD) // closing does not do that while the child has a copy
+	l.unwatch(s.FD) // closing alone would leave it in epoll, because the child holds a copy
 	closeFD(s.FD)
 	*s, c.Handshake.Given = side{FD: plain, of: c}, true
 	if l.watch(plain, socketEvents, s) != nil {
@@ -65,14 +70,15 @@ func (c *connection) offer(l *loop) {
 	}
 }
 
-// awaitHandshake reads the child's verdict.
+// awaitHandshake reads the result of the handshake from the child process: the byte relaytls.Established, or an error message. After a
+// handshake with the peer it starts to copy data. After a handshake with the client it connects to a peer.
 func (c *connection) awaitHandshake(l *loop, s *side) {
 	const maxError = 512
 	if !c.Handshake.Given || s != c.handshakeSide() {
 		return
 	}
 	switch n, errno := receive(s.FD, l.buffer[:1]); {
-	case errno == unix.EAGAIN:
+	case errno == unix.EAGAIN: // no result yet
 	case n == 0 || l.buffer[0] != relaytls.Established:
 		more, _ := receive(s.FD, l.buffer[n:maxError])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
@@ -88,6 +94,7 @@ func (c *connection) awaitHandshake(l *loop, s *side) {
 	}
 }
 
+// sweepHandshake is called periodically. It enforces the handshake timeout, and retries passing the socket to the child.
 func (c *connection) sweepHandshake(l *loop) {
 	if l.now.After(c.Deadline) {
 		c.failHandshake(l, "the handshake has timed out")
@@ -96,6 +103,7 @@ func (c *connection) sweepHandshake(l *loop) {
 	}
 }
 
+// failHandshake ends the connection if the handshake was with the client. If it was with a peer, the next peer may be tried.
 func (c *connection) failHandshake(l *loop, why string) {
 	if !c.Handshake.WithPeer {
 		c.end(l, badHandshake)
@@ -106,7 +114,7 @@ func (c *connection) failHandshake(l *loop, why string) {
 	c.connect(l)
 }
 
-// complain leaves a line for the log, which no loop must wait for.
+// complain stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
 func (c *connection) complain(l *loop, why string) {
 	s, period := c.service, l.now.UnixNano()/int64(complainEvery)
 	if s.complained.Swap(period) != period {
@@ -114,6 +122,7 @@ func (c *connection) complain(l *loop, why string) {
 	}
 }
 
+// logComplaints logs and clears the pending warning of each stream.
 func (r *relay) logComplaints() {
 	complaints := map[Key]string{}
 	r.mu.Lock()

@@ -15,18 +15,20 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// tlsChild is the process that encrypts and decrypts (sync/stream/relaytls). It changes only under pause.
+// tlsChild tracks the child process that encrypts and decrypts for the relay (package relaytls). Its fields may only be changed while
+// the event loops are paused.
 type tlsChild struct {
 	args   []string
-	needed bool
-	// jobs is noFD while there is no child. An upgrade closes it, which tells the child to end after its last connection.
+	needed bool // whether the current table uses TLS at all
+	// jobs is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
+	// tells the child to exit after its last connection.
 	jobs int
-	// pids are the children that have not ended, the newest last.
+	// pids lists the running children, the newest last. The older children only finish their open connections.
 	pids    []int
-	failing bool
+	failing bool // the last start failed, and that has been logged
 }
 
-// keepChild collects the children that have ended, and starts one if it is needed.
+// keepChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is not.
 func (r *relay) keepChild() {
 	c := &r.child
 	var running []int
@@ -35,7 +37,7 @@ func (r *relay) keepChild() {
 		switch ended, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
 		case ended == 0 && err == nil:
 			running = append(running, pid)
-		case i == len(c.pids)-1 && c.jobs != noFD:
+		case i == len(c.pids)-1 && c.jobs != noFD: // the current child has exited unexpectedly
 			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(), "signal", int(status.Signal()))
 			c.dismiss()
 		}
@@ -52,6 +54,7 @@ func (r *relay) keepChild() {
 	}
 }
 
+// start runs a new child, which gets its end of the job socket as standard input.
 func (c *tlsChild) start() error {
 	if len(c.args) == 0 {
 		return errors.New("it has no command")
@@ -62,7 +65,7 @@ func (c *tlsChild) start() error {
 	}
 	defer closeFD(pair[1])
 	prefer(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
-	// Not the file on disk, which may be of another release by now.
+	// Run /proc/self/exe, because the binary on disk may have been replaced by another release.
 	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args), &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
 	if err != nil {
 		closeFD(pair[0])
@@ -73,6 +76,7 @@ func (c *tlsChild) start() error {
 	return nil
 }
 
+// dismiss closes the job socket, so that the child exits after its last connection.
 func (c *tlsChild) dismiss() {
 	if c.jobs != noFD {
 		closeFD(c.jobs)
@@ -80,7 +84,8 @@ func (c *tlsChild) dismiss() {
 	}
 }
 
-// give sends a copy of a socket to the child, and returns the socket of its plain text.
+// give sends a copy of the socket fd to the child, and returns a Unix socket that carries the connection's plaintext. preface holds
+// the bytes already read from a client, or the bytes to send to a backend before the handshake.
 func (c *tlsChild) give(fd int, settings *tlsSettings, preface []byte) (int, error) {
 	file, id, err := settings.open()
 	if err != nil {
@@ -98,15 +103,17 @@ func (c *tlsChild) give(fd int, settings *tlsSettings, preface []byte) (int, err
 	return pair[0], nil
 }
 
-// tlsSettings reach the child in a memory file, which is written for the first connection that needs it.
+// tlsSettings holds the TLS settings of one listener or backend identity. They are passed to the child in an in-memory file (memfd),
+// which is created for the first connection that needs it.
 type tlsSettings struct {
 	relaytls.Settings
 
-	mu   sync.Mutex // guards the rest; loops open it at the same time
+	mu   sync.Mutex // guards the fields below, because several event loops may call open at once
 	file *os.File
 	id   relaytls.ID
 }
 
+// open returns the in-memory file with the settings in JSON, and the hash of its content.
 func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,7 +125,7 @@ func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
 		return nil, s.id, err
 	}
 	file := os.NewFile(uintptr(fd), "settings")
-	encoded, _ := json.Marshal(s.Settings) // none of its types can fail
+	encoded, _ := json.Marshal(s.Settings) // these types always marshal
 	if _, err := file.Write(encoded); err != nil {
 		return nil, s.id, errors.Join(err, file.Close())
 	}
@@ -126,11 +133,11 @@ func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
 	return s.file, s.id, nil
 }
 
-// updateTLS takes the certificates of listeners and the identities of backends from a table.
+// updateTLS replaces all TLS settings with the listener certificates and backend identities from the relay's new configuration.
 func (r *relay) updateTLS(t *Table) {
 	for _, s := range r.tls {
 		if s.file != nil {
-			_ = s.file.Close() // in memory
+			_ = s.file.Close() // closing an in-memory file loses no data
 		}
 	}
 	r.tls = map[tlsUser]*tlsSettings{}

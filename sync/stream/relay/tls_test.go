@@ -26,6 +26,7 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
+// asChild is the argument that makes the test binary act as the relay's TLS child process.
 const asChild = "tls-child"
 
 func TestMain(m *testing.M) {
@@ -36,12 +37,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
+// selfSigned is one certificate in three forms: for the relay's table, for crypto/tls, and as PEM.
 type selfSigned struct {
 	relaytls.Certificate
 	pair     tls.Certificate
 	crt, key []byte
 }
 
+// certificate creates a self-signed certificate for the DNS name, and for the URI spiffe://name.
 func (l lab) certificate(name string) selfSigned {
 	public, private, _ := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}, NotAfter: time.Now().Add(time.Hour)}
@@ -55,7 +58,8 @@ func (l lab) certificate(name string) selfSigned {
 	}
 }
 
-// tlsPod skips a PROXY header of so many bytes, says the SNI and how many certificates it was shown, and then echoes.
+// tlsPod starts a TLS server. It discards proxyHeaderBytes bytes before the handshake. It then sends a line with the SNI and the
+// number of client certificates, such as "b.test 0", and echoes all input.
 func (l lab) tlsPod(own selfSigned, header int64) netip.AddrPort {
 	return l.serve(func(raw *net.TCPConn) {
 		_, _ = io.CopyN(io.Discard, raw, header)
@@ -67,10 +71,10 @@ func (l lab) tlsPod(own selfSigned, header int64) netip.AddrPort {
 	})
 }
 
-// listener hands connections over, as nginx does.
+// listener imitates a TLS listener of nginx: it reads the ClientHello, and passes it to the relay together with the client's socket.
 func (l lab) listener(id model.ListenerID) Key {
 	return Key{Listener: id, Transport: model.TCP, Address: l.serve(func(c *net.TCPConn) {
-		header := make([]byte, 5)
+		header := make([]byte, 5) // the TLS record header, which ends with the record's length
 		_, _ = io.ReadFull(c, header)
 		hello := make([]byte, binary.BigEndian.Uint16(header[3:]))
 		_, _ = io.ReadFull(c, hello)
@@ -86,6 +90,7 @@ func (l lab) listener(id model.ListenerID) Key {
 	})}
 }
 
+// route returns a stream that terminates TLS for one server name on a listener, and forwards to the pods.
 func route(on Key, name model.HostName, pods ...netip.AddrPort) Stream {
 	on.ServerName = name
 	return Stream{
@@ -94,6 +99,7 @@ func route(on Key, name model.HostName, pods ...netip.AddrPort) Stream {
 	}
 }
 
+// terminating returns a relay configuration with the streams and the two certificates that tlsRoute refers to.
 func (l lab) terminating(streams ...Stream) Table {
 	return Table{Streams: streams, Certificates: map[model.CertificateID]relaytls.Certificate{"a": l.certificate("a.test").Certificate, "b": l.certificate("b.test").Certificate}}
 }
@@ -103,6 +109,8 @@ func (l lab) dialTLS(on Key, name string) client {
 	return client{c, bufio.NewReader(c)}
 }
 
+// The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through. In this
+// file, an expected reply of "" means that the connection must be closed.
 func TestRoutesByServerName(t *testing.T) {
 	l := startRelay(t, 100)
 	on, other := l.listener("one"), l.listener("two")
@@ -121,6 +129,7 @@ func TestRoutesByServerName(t *testing.T) {
 	open := l.dialTLS(on, "b.test")
 	l.expect(open, "1", "exact\n1")
 	l.check(open.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].VerifyHostname("b.test"))
+	// Without certificates, new connections fail, but an open connection keeps working.
 	table.Certificates = nil
 	l.loadTable(table)
 	l.expect(l.dialTLS(on, "b.test"), "", "")
@@ -129,10 +138,12 @@ func TestRoutesByServerName(t *testing.T) {
 	l.await("the child ends after its last connection", func([]StreamStatus) bool { return len(l.loadTable(table).TLSProcesses) == 0 })
 }
 
+// The relay connects to a TLS backend only if the certificate matches the configured CA and names.
 func TestPeersAreVerified(t *testing.T) {
 	l := startRelay(t, 100)
 	pod, other := l.certificate("db.shop.test"), l.certificate("db.shop.test")
 	s := l.stream(model.TCP)
+	// A PROXY header of version 2 for IPv4 has 28 bytes.
 	s.Backends = []Backend{{Upstream: "u", Weight: 1, Identity: "id", SendProxy: 2, Peers: peersAt(l.tlsPod(pod, 28))}}
 	for _, c := range []struct {
 		relaytls.Peer
@@ -151,11 +162,14 @@ func TestPeersAreVerified(t *testing.T) {
 		l.loadTable(Table{Streams: []Stream{s}, Identities: map[model.BackendTLSID]*relaytls.Peer{"id": &c.Peer}})
 		l.expect(l.dial(s), "hi", c.want)
 	}
+	// If the backend's TLS settings are missing, the relay must not fall back to plaintext.
 	s.Backends[0].Peers = peersAt(l.pod("in the clear"))
 	l.load(s) // without the identity
 	l.expect(l.dial(s), "hi", "")
 }
 
+// The relay terminates the client's TLS and uses TLS to the backend as well. The first pod has an untrusted certificate, which causes
+// one retry.
 func TestEncryptedOnBothSides(t *testing.T) {
 	l := startRelay(t, 100)
 	on, pod := l.listener("one"), l.certificate("pod")
@@ -177,6 +191,7 @@ func TestEncryptedOnBothSides(t *testing.T) {
 	}
 	l.await("counted", func(s []StreamStatus) bool { return s[0].Active == 0 && s[0].Retries == 1 && s[0].BytesIn == 8<<20 })
 
+	// Killing the TLS child process ends its connections, and the relay starts a new child.
 	c = l.dialTLS(on, "a.test")
 	l.expect(c, "", "pod 0\n")
 	l.check(unix.Kill(child, unix.SIGKILL))

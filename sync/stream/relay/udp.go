@@ -10,17 +10,19 @@ import (
 )
 
 const (
-	// A session ends after so long without a datagram. As in conntrack, one that is more than a query and its answer lasts longer.
+	// A session ends after it has been idle for one of these timeouts. It starts with queryTimeout, which suits a single request and
+	// reply, as in DNS. If the client sends again after a reply, sessionTimeout applies. Linux conntrack does the same.
 	queryTimeout   = 30 * time.Second
 	sessionTimeout = 120 * time.Second
-	// maxResend bounds the datagram that is kept for a retry.
+	// maxResend is the size of the largest datagram that is kept, so that it can be resent to another peer.
 	maxResend = 2048
 )
 
-// session is the datagrams between one client and its peer.
+// session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). FD is
+// its own socket, connected to the peer.
 type session struct {
 	visit
-	// Sender is where replies go, whatever a PROXY header says.
+	// Sender holds the real source and destination of the client's datagrams. Replies go there, even if a PROXY header names another client.
 	Sender   flow          `json:"Sender"`
 	FD       int           `json:"FD"`
 	BytesIn  uint64        `json:"BytesIn"`
@@ -29,10 +31,10 @@ type session struct {
 	Timeout  time.Duration `json:"Timeout"`
 
 	listener *listener
-	last     []byte // for a retry, until the peer has answered
+	last     []byte // kept for a retry until the peer has replied
 }
 
-// receive forwards the datagrams that wait at a UDP port.
+// receive reads the datagrams that are queued on a UDP listener, and forwards them.
 func (li *listener) receive(l *loop) {
 	var control [64]byte
 	for range maxRounds {
@@ -40,6 +42,7 @@ func (li *listener) receive(l *loop) {
 		if err != nil {
 			return
 		}
+		// Services are keyed by TLS server name, which is always empty for UDP.
 		if s := li.services[""]; s != nil {
 			local := netip.AddrPortFrom(destination(control[:controlLength], li.Address.Addr()), li.Address.Port())
 			li.forward(l, s, flow{addrPort(from), local}, l.buffer[:n])
@@ -47,7 +50,8 @@ func (li *listener) receive(l *loop) {
 	}
 }
 
-// destination reads the address that a datagram was sent to (ip(7), IP_PKTINFO).
+// destination returns the address that a datagram was sent to, from its IP_PKTINFO control message (see ip(7)). It returns listenAddr
+// if there is no such message.
 func destination(control []byte, otherwise netip.Addr) netip.Addr {
 	switch data := control[min(len(control), unix.CmsgLen(0)):]; {
 	case otherwise.Is4() && len(data) >= unix.SizeofInet4Pktinfo:
@@ -58,6 +62,7 @@ func destination(control []byte, otherwise netip.Addr) netip.Addr {
 	return otherwise
 }
 
+// forward sends a client's datagram to the peer of its session. It starts a new session if the client has no valid session.
 func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 	if !to.admits(sender.Client.Addr()) {
 		to.denied.Add(1)
@@ -69,7 +74,7 @@ func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 		s.end(l, served)
 		s = nil
 	}
-	// Some proxies put a header before each datagram, others before the first.
+	// Some proxies put a PROXY header before every datagram, and others only before the first.
 	if to.AcceptProxy && (s == nil || bytes.HasPrefix(data, []byte(signatureV2))) {
 		var err error
 		if named, data, err = parseProxyHeader(data, sender); err != nil {
@@ -91,11 +96,12 @@ func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 	s.send(l, data)
 }
 
+// join adds the session to its listener, and to the loop's periodic timeout check.
 func (s *session) join(l *loop, li *listener) {
 	s.listener, li.sessions[s.Sender], l.timed[s] = li, s, struct{}{}
 }
 
-// current reports whether the table still has the session's service and peer.
+// current reports whether the session's service and peer are still in the relay's configuration.
 func (s *session) current() bool {
 	if s.listener.services[""] != s.service {
 		return false
@@ -103,7 +109,7 @@ func (s *session) current() bool {
 	return s.service.split.named(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
-// connect takes the first peer or the next one, or ends the session.
+// connect opens a socket to the next peer to try. If that is not possible, it ends the session and returns false.
 func (s *session) connect(l *loop) bool {
 	l.close(s.FD)
 	var how outcome
@@ -119,7 +125,7 @@ func (s *session) connect(l *loop) bool {
 func (s *session) send(l *loop, data []byte) {
 	s.BytesIn += uint64(len(data))
 	s.service.bytesIn.Add(uint64(len(data)))
-	if s.backend.SendProxy != 0 { // version 1 has no UDP
+	if s.backend.SendProxy != 0 { // always version 2, because version 1 of the PROXY protocol does not support UDP
 		data = append(proxyHeader(2, unix.SOCK_DGRAM, s.flow), data...)
 	}
 	if s.Answered {
@@ -133,16 +139,18 @@ func (s *session) send(l *loop, data []byte) {
 	}
 }
 
+// refused moves on to the next peer after an error from the current peer, and resends the last datagram if it was kept.
 func (s *session) refused(l *loop) {
 	if s.connect(l) && s.last != nil {
 		_, _ = send(s.FD, s.last) // datagrams may be lost
 	}
 }
 
-// ready forwards a reply, from the address that the client has written to.
+// ready is called when the peer's socket is readable. It forwards one reply to the client, using the address that the client sent to
+// as the source address.
 func (s *session) ready(l *loop, _ uint32) {
 	n, errno := receive(s.FD, l.buffer)
-	if errno == unix.EAGAIN || errno == unix.EMSGSIZE { // the latter is news of the path's MTU
+	if errno == unix.EAGAIN || errno == unix.EMSGSIZE { // EMSGSIZE only reports a smaller path MTU
 		return
 	}
 	if errno != 0 {

@@ -21,41 +21,46 @@ import (
 	"headgate/gateway/model"
 )
 
-// StateFormat numbers what one binary leaves to the next. A binary prints the formats that it reads when it is run with FormatFlag.
+// StateFormat is the version of the state that the relay passes to its new binary in an upgrade. When a binary is run with the flag
+// FormatFlag, it prints the versions that it can read.
 const (
 	StateFormat = "1"
 	FormatFlag  = "state-formats"
 )
 
-// stateVariable names the descriptor of the state.
+// stateVariable is the environment variable that tells the new binary which file descriptor holds the state.
 const stateVariable = "RELAY_STATE_FD"
 
-// state is all that the next binary or process needs to go on with the open sockets. A new descriptor in it needs a line in renumber.
+// state holds everything that the next binary or process needs to keep serving the open sockets. If you add a file descriptor to it,
+// also handle that descriptor in renumber.
 type state struct {
-	Format     string          `json:"Format"` // "" from release 0.2
+	Format     string          `json:"Format"` // empty if written by release 0.2
 	Upgrades   int             `json:"Upgrades"`
-	Table      []byte          `json:"Table"`
-	Folder     folder          `json:"Folder"`
-	Deliveries []delivery      `json:"Deliveries"`
-	Listeners  map[int]port    `json:"Listeners"`
+	Table      []byte          `json:"Table"`      // the relay's configuration, in JSON
+	Folder     folder          `json:"Folder"`     // the open files in the runtime directory
+	Deliveries []delivery      `json:"Deliveries"` // connections on which nginx hands over client sockets
+	Listeners  map[int]port    `json:"Listeners"`  // by file descriptor
 	Services   []*serviceState `json:"Services"`
-	Children   []int           `json:"Children"`
+	Children   []int           `json:"Children"` // PIDs of the TLS child processes
 }
 
+// serviceState is the saved state of one stream (a TCP, UDP or TLS route), with its open connections and UDP sessions.
 type serviceState struct {
 	Stream      Stream                 `json:"Stream"`
 	Removed     time.Time              `json:"Removed"`
 	Counters    StreamStatus           `json:"Counters"`
-	Bound       map[netip.Addr]binding `json:"Bound"`
+	Bound       map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
 	Connections []*connection          `json:"Connections"`
 	Sessions    []*session             `json:"Sessions"`
-	// BoundTo is Bound for each of Stream.Backends.
+	// BoundTo holds the session affinity of each entry of Stream.Backends, in the same form as Bound.
 	BoundTo map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
-	// Securing are the connections that wait for TLS. They stand apart, so that a binary without TLS cannot forward them in the clear.
+	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, so that a binary without
+	// TLS support cannot forward them unencrypted.
 	Securing []*connection `json:"Securing"`
 }
 
-// upgrade executes the binary in place of this one. The process keeps its PID and all its sockets. It returns only if that fails.
+// upgrade replaces the running program with the given binary (execve). The process keeps its PID and all its sockets. upgrade returns
+// only if it fails.
 func (r *relay) upgrade(ctx context.Context, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -72,13 +77,13 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = file.Close() }() // in memory
-	r.setDescriptorFlags(0)
+	defer func() { _ = file.Close() }() // closing an in-memory file loses no data
+	r.setDescriptorFlags(0)             // clears FD_CLOEXEC, so that the sockets survive execve
 	defer r.setDescriptorFlags(unix.FD_CLOEXEC)
 	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable+"="+strconv.Itoa(int(file.Fd()))))
 }
 
-// write returns a file in memory, which stays open across execve.
+// write encodes the state into an in-memory file, which stays open across execve.
 func (s *state) write() (*os.File, error) {
 	fd, err := unix.MemfdCreate("relay-state", 0)
 	if err != nil {
@@ -91,7 +96,7 @@ func (s *state) write() (*os.File, error) {
 	return file, nil
 }
 
-// readState closes the descriptor.
+// readState decodes the state from the file descriptor, and closes the descriptor.
 func readState(fd int) (*state, error) {
 	file := os.NewFile(uintptr(fd), "state")
 	s := new(state)
@@ -104,6 +109,7 @@ func (r *relay) setDescriptorFlags(flags int) {
 	}
 }
 
+// save collects the state of all services and open sockets.
 func (r *relay) save() *state {
 	out := &state{Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}, Children: r.child.pids}
 	saved := map[*service]*serviceState{}
@@ -128,7 +134,7 @@ func (r *relay) save() *state {
 			s.Sessions = append(s.Sessions, w)
 		case *side:
 			switch s, c := of(w.of.service), w.of; {
-			case w != &c.Front:
+			case w != &c.Front: // a connection has two sides, and is saved only for its client side
 			case c.Handshake != nil || c.PeerTLS && !c.Connected:
 				s.Securing = append(s.Securing, c)
 			default:
@@ -151,7 +157,7 @@ func (s *service) save() *serviceState {
 	return out
 }
 
-// inherit takes over from the previous binary. number is the value of stateVariable.
+// inherit loads the state that the previous binary saved. fdText is the value of the environment variable stateFDEnvVar.
 func (r *relay) inherit(number string) error {
 	fd, err := strconv.Atoi(number)
 	if err != nil {
@@ -168,7 +174,8 @@ func (r *relay) inherit(number string) error {
 	return nil
 }
 
-// restore watches all sockets again. epoll then reports what has happened to them meanwhile.
+// restore rebuilds the relay from a saved state, and registers all sockets with epoll again. epoll then reports the events that
+// occurred in the meantime.
 func (r *relay) restore(from *state) error {
 	r.upgrades = from.Upgrades
 	r.folder = from.Folder

@@ -1,5 +1,6 @@
-// Package relayproc keeps the stream process (sync/stream/relay) equal to the model: it sends and stores the table, reports the streams
-// that are not served, and in managed mode starts the process. The daemon runs it.
+// Package relayproc is the part of the daemon that configures the stream process (package relay), which proxies TCP, UDP and TLS. It
+// turns the model into a table, which is the configuration of that process, and stores and sends the table. It also reports the
+// streams that are not served and, in managed mode, starts the process.
 package relayproc
 
 import (
@@ -26,62 +27,62 @@ import (
 )
 
 const (
-	// maxApplyWait is how long a pass waits for the process; one that hangs must not hold up the proxy's changes.
+	// maxApplyWait is how long Apply waits for the stream process. A hanging process must not delay changes to the HTTP proxy.
 	maxApplyWait = 5 * time.Second
-	// toleratedFailures are looks in a row that may fail before that is reported: the process may be restarting.
+	// toleratedFailures is the number of consecutive failed syncs that are not reported, because the process may just be restarting.
 	toleratedFailures = 2
 )
 
-// Config says where the process and its files are.
+// Config says where the files of the stream process are, and who starts it.
 type Config struct {
-	// Dir holds its sockets. File keeps the table for a start without the daemon.
+	// Dir holds the sockets of the process. File stores the table, so that the process can start without the daemon.
 	Dir, File string
-	// AccessLog returns relay.Table.AccessLog.
+	// AccessLog returns the path of the access log for streams.
 	AccessLog func() string
 	// Managed is nil if systemd runs the process.
 	Managed *Managed
 	Log     *slog.Logger
 }
 
-// Keeper is safe for concurrent use.
+// Keeper keeps the stream process in sync with the desired table. It is safe for concurrent use.
 type Keeper struct {
 	cfg           Config
 	wake, changed chan struct{} // capacity 1: one pending signal is enough
 
-	mu       sync.Mutex // guards the six below
+	mu       sync.Mutex // guards the next six fields
 	original *desired   // the table from the file, until the first Apply
 	want     *desired
-	troubles map[relay.Key]string
-	failures int
-	acked    *desired // by the last look; nil if that has failed
-	err      error    // of the last look
+	troubles map[relay.Key]string // why each failing stream is not served
+	failures int                  // consecutive failed syncs
+	acked    *desired             // the table that the process confirmed in the last sync; nil if that sync failed
+	err      error                // the error of the last sync
 
-	// These belong to Run.
+	// Only the goroutine of Run uses the fields below.
 	sent, stored *desired
 	storeFailed  bool
-	emptied      *desired // has no streams, and the process knows that or does not run
+	emptied      *desired // an empty table that needs no more syncs, because the process has it or is not running
 }
 
-// desired is one version of the table.
+// desired is one version of the table that the stream process should serve.
 type desired struct {
 	relay.Table
-	asked    relay.Table // with the dropped streams
+	asked    relay.Table // the table before any streams were dropped
 	encoded  []byte
 	hash     string
 	fromDisk bool
-	dropped  []relay.Key   // for lack of room
-	tried    chan struct{} // closed once the process was asked to serve it
+	dropped  []relay.Key   // streams left out because their namespace is over its quota
+	tried    chan struct{} // closed after the first attempt to send this table
 }
 
 func desire(t relay.Table) *desired {
 	d := &desired{asked: t, tried: make(chan struct{})}
 	d.Table, d.dropped = withinShares(t)
-	d.encoded, _ = json.Marshal(d.Table) // none of its types can fail
+	d.encoded, _ = json.Marshal(d.Table) // these types always marshal
 	d.hash = relay.Hash(d.encoded)
 	return d
 }
 
-// New returns a Keeper that wants the stored table until Apply is called.
+// New returns a Supervisor. Until the first Apply, its desired table is the table stored in c.File.
 func New(c Config) *Keeper {
 	k := &Keeper{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
@@ -93,10 +94,11 @@ func New(c Config) *Keeper {
 	return k
 }
 
-// Changed signals that Problems has changed.
+// Changed signals that the result of Problems has changed.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed }
 
-// Apply returns once the process serves the streams of m, unless it does not answer; then it gets them later.
+// Apply makes the streams of m the desired table, and waits until the process serves them. If the process does not respond, Apply
+// returns anyway, and Run sends the table later.
 func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	t := relay.TableOf(m)
 	if slices.ContainsFunc(t.Streams, func(s relay.Stream) bool { return s.AccessLog }) {
@@ -106,7 +108,7 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	k.original = nil
 	before := cmp.Or(k.want, &desired{fromDisk: true})
 	addTLS(&t, m, before.Table)
-	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged names and keys are the same slices
+	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged slices compare by pointer
 		k.want = desire(t)
 		wakeup.Send(k.wake)
 	}
@@ -122,7 +124,7 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	}
 }
 
-// Run looks after the process until ctx ends.
+// Run syncs the stream process every second and after each change, until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		k.look(ctx)
@@ -136,6 +138,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
+// look stores the desired table, sends it to the process if necessary, and records the result.
 func (k *Keeper) look(ctx context.Context) {
 	k.mu.Lock()
 	want := k.want
@@ -143,7 +146,7 @@ func (k *Keeper) look(ctx context.Context) {
 	if want == nil {
 		return
 	}
-	k.store(want) // first, so that a process that restarts does not serve an older one
+	k.store(want) // store first, so that a restarting process does not load an older table
 	status, err := k.send(ctx, want)
 	if ctx.Err() == nil {
 		k.note(want, status, err)
@@ -154,12 +157,14 @@ func (k *Keeper) look(ctx context.Context) {
 	}
 }
 
+// send loads the table into the process, unless the process already has it. In managed mode it starts a missing process. For an empty
+// table no process is needed, so errors are ignored.
 func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) {
 	if k.emptied == want {
 		return relay.Status{}, nil
 	}
 	if k.sent == want || want.fromDisk {
-		// What a running process has is never older than the file.
+		// A table from the file must not replace the table of a running process, which is at least as new.
 		if status, err := relay.Ask(ctx, k.cfg.Dir); err == nil && (status.Table == want.hash || want.fromDisk && status.Table != "") {
 			return status, nil
 		}
@@ -181,7 +186,7 @@ func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) 
 	return relay.Load(ctx, k.cfg.Dir, want.encoded)
 }
 
-// store writes the table. Without streams there is no file.
+// store writes the table to its file, or removes the file if the table has no streams.
 func (k *Keeper) store(want *desired) {
 	if k.stored == want {
 		return
@@ -200,6 +205,7 @@ func (k *Keeper) store(want *desired) {
 	k.storeFailed = err != nil
 }
 
+// note records the outcome of a sync, and signals Changed if the errors of the streams have changed.
 func (k *Keeper) note(want *desired, status relay.Status, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -236,18 +242,18 @@ func (k *Keeper) note(want *desired, status relay.Status, err error) {
 	}
 }
 
-// Condition compares the process with what is wanted.
+// Condition says whether the stream process serves the desired table.
 type Condition struct {
 	// Needed reports that there are streams for the process.
 	Needed bool
-	// Table is the hash of the wanted table, and Current reports that the process had it at the last look, or is not needed.
+	// Table is the hash of the desired table. Current is true if the process had that table at the last sync, or if no process is needed.
 	Table   string
 	Current bool
-	// Err is why the last look has failed.
+	// Err is the error of the last sync.
 	Err error
 }
 
-// Condition is that of the last look, which is at most a second old.
+// Condition returns the result of the last sync. A sync runs every second.
 func (k *Keeper) Condition() Condition {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -257,7 +263,7 @@ func (k *Keeper) Condition() Condition {
 	return Condition{Needed: !k.want.Empty(), Table: k.want.hash, Current: k.acked == k.want, Err: k.err}
 }
 
-// Problems are the streams that this host does not serve.
+// Problems returns a problem for each stream that this host does not serve.
 func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -271,7 +277,7 @@ func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
 	return problems
 }
 
-// objectOf finds the UID that Events need.
+// objectOf looks up the Kubernetes object that defines a stream, because an Event about the object needs its UID.
 func objectOf(key relay.Key, s *snapshot.Snapshot) problem.Object {
 	for _, kind := range snapshot.Kinds() {
 		if o := kind.Find(s, snapshot.Key{Namespace: key.Namespace, Name: key.Name}); kind.Name == key.Kind && o != nil {

@@ -12,6 +12,9 @@ import (
 	"headgate/sync/stream/relay"
 )
 
+// No stream process is running in this test. After the tolerated number of failed syncs, the stream in "shop" is reported as not
+// served, and the stream in "greedy" as over its quota. The table is stored all the same. An empty model then clears the file and the
+// problems.
 func TestWithoutTheProcess(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
@@ -25,10 +28,11 @@ func TestWithoutTheProcess(t *testing.T) {
 		k.look(t.Context())
 	}
 	if got := k.Problems(s); len(got) > 0 {
-		t.Errorf("while it may be restarting: %v", got)
+		t.Errorf("problems were reported while the process may still be restarting: %v", got)
 	}
 	k.look(t.Context())
 	<-k.Changed()
+	// Only the Service in "shop" is in the snapshot, so the problem of "greedy" has no UID.
 	byUID := map[string]string{}
 	for _, p := range k.Problems(s) {
 		byUID[p.Object.UID] = p.Message

@@ -18,12 +18,13 @@ const (
 	stopTimeout  = 5 * time.Second
 )
 
-// Managed starts the stream process, from this binary, when the first stream needs it. Like a managed nginx, it outlives the daemon.
+// Managed runs the stream process (the TCP and UDP proxy) on hosts where systemd does not. It starts the process from the daemon's own
+// binary when the first stream needs it. The process outlives the daemon, unless StopWithDaemon is set.
 type Managed struct {
-	// Args are those of the command, and Output is the file of its log.
+	// Args are the command-line arguments of the process. Output is the path of its log file.
 	Args   []string
 	Output string
-	// As is the user that root runs it as; nil means the daemon's.
+	// RunAs is the user to run the process as, if the daemon is root. nil means the daemon's own user.
 	As             *syscall.Credential
 	StopWithDaemon bool
 
@@ -31,7 +32,7 @@ type Managed struct {
 	ended chan struct{} // closed when child has ended
 }
 
-// start returns once the process answers.
+// start launches the process unless it is already running, and waits until it responds on its control socket in dir.
 func (m *Managed) start(ctx context.Context, dir string) error {
 	if !relay.Runs(dir) {
 		if err := m.spawn(ctx); err != nil {
@@ -60,8 +61,8 @@ func (m *Managed) spawn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = out.Close() }() // the child has its own
-	// Through /proc, because the other user may not be allowed into the binary's folder.
+	defer func() { _ = out.Close() }() // the child has its own copy of the descriptor
+	// Use /proc/self/exe, because the RunAs user may have no access to the directory of the binary.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "/proc/self/exe", m.Args...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Dir = "/"
@@ -69,6 +70,7 @@ func (m *Managed) spawn(ctx context.Context) error {
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.As}
+	// Let an unprivileged process bind ports below 1024, if the daemon is able to grant that capability.
 	if may, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0); m.As != nil && may == 1 {
 		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}
 	}
@@ -79,13 +81,14 @@ func (m *Managed) spawn(ctx context.Context) error {
 	m.child = cmd.Process
 	m.ended = ended
 	go func() {
-		_ = cmd.Wait() // its log says why
+		_ = cmd.Wait() // the reason for the exit is in the log of the process
 		close(ended)
 	}()
 	return nil
 }
 
-// prepareLog creates the access log for a process that may not. If that fails, the process says so. m may be nil.
+// prepareLog creates the access log and gives it to the RunAs user, who may lack the permission to create it. Errors are ignored,
+// because the stream process reports a log that it cannot open. m may be nil.
 func (m *Managed) prepareLog(path string) {
 	if m == nil || m.As == nil || path == "" {
 		return
@@ -96,19 +99,19 @@ func (m *Managed) prepareLog(path string) {
 	}
 }
 
-// leave ends the process if it is to stop with the daemon. m may be nil.
+// leave stops the stream process if StopWithDaemon is set. m may be nil.
 func (m *Managed) leave(ctx context.Context, dir string) {
 	if m == nil || !m.StopWithDaemon {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	_ = relay.Stop(ctx, dir) // mostly there is none
+	_ = relay.Stop(ctx, dir) // an error usually means that no process is running
 	for relay.Runs(dir) && ctx.Err() == nil {
 		<-time.After(10 * time.Millisecond)
 	}
 	if m.child != nil {
-		_ = m.child.Kill() // if it hangs, or has only just started
+		_ = m.child.Kill() // in case it hangs, or started too recently to get the stop request
 		<-m.ended
 	}
 }

@@ -8,11 +8,13 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// maxEntries bounds what a namespace has in the table. A peer and a source range count 1, a stream streamEntries, and server names
-// and certificates 1 for every entryBytes.
+// Each namespace may use at most maxEntries entries of the table (the configuration of the stream process). A stream costs
+// entriesPerStream entries, and each backend, endpoint and source range costs one. Server names and certificates cost one entry per
+// bytesPerEntry bytes.
 const maxEntries, streamEntries, entryBytes = 100_000, 20, 50
 
-// withinShares returns the table without the streams that their namespaces have no room for, and the keys of those.
+// withinShares returns the table without the streams that would take their namespace over its quota, and the keys of these streams. A
+// certificate or TLS identity that several streams share is charged only to the first of them.
 func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 	t = all
 	t.Streams, t.Certificates, t.Identities = nil, map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}

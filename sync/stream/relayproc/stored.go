@@ -9,7 +9,9 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// ExcludeStoredPeers serves the table from before the daemon's start without some peers. It does nothing after the first Apply.
+// ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
+// has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes
+// from the current model, and this method does nothing.
 func (k *Keeper) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -9,8 +9,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// addTLS puts the certificates and identities of the streams into the table. In place of a broken Secret, the certificate of the
-// previous table stays.
+// addTLS copies the TLS material that the streams need from the model into the table of the stream process: the server certificates,
+// and the settings for TLS to backends (identities). A certificate is marked Keep if its Secret is broken. In that case the
+// certificate from the previous table stays in use.
 func addTLS(t *relay.Table, m *model.Model, previous relay.Table) {
 	t.Certificates, t.Identities = map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
 	for _, s := range m.Streams {

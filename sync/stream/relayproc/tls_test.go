@@ -9,9 +9,12 @@ import (
 	"headgate/gateway/model"
 )
 
+// Each round of the loop simulates one run of the daemon. In the first run the certificate is valid. In the second its Secret is
+// broken (Keep), so the key must come from the stored table. The certificate shop/web, which no stream uses, must not be stored.
 func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
 	dir := t.TempDir()
 	c := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
+	// With a canceled context, Apply does not wait for the stream process.
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, certificate := range []model.Certificate{{ID: "shop/db", Key: model.Secret("key")}, {ID: "shop/db", Keep: true}} {

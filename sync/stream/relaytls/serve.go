@@ -1,6 +1,7 @@
-// Package relaytls is `headgate stream tls`, the child of the stream process that encrypts and decrypts. It gets a socket that
-// carries TLS, and a Unix socket for the plain text. The state of TLS cannot be passed on to another binary, so after an upgrade the
-// old child stays until its last connection has ended. docs/design/0016-the-stream-process.md explains the choice.
+// Package relaytls implements `headgate stream tls`, the child process that encrypts and decrypts for the stream process (the TCP and
+// UDP proxy). For each connection it receives a TCP socket that carries TLS, and a Unix socket for the plaintext.
+// It is a separate process because the state of a TLS connection cannot be passed to another binary. After an upgrade, the old child
+// keeps running until its last connection has ended. See docs/design/0016-the-stream-process.md.
 package relaytls
 
 import (
@@ -21,25 +22,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A job is one message on a SOCK_SEQPACKET socket: an ID and a preface, with three descriptors. These are the socket with TLS, the one
-// for the plain text, and a file with the Settings in JSON. A server takes the preface for the first bytes of its client; a client
-// sends it before the handshake.
-//
-// After the handshake, the plain socket gets the byte Established, or else the text of an error.
+// After the handshake, this process writes the byte Established to the plaintext socket, or an error message if the handshake failed.
 const (
 	Established      = 0
 	HandshakeTimeout = 10 * time.Second
 
 	jobFiles    = 3
 	maxJobBytes = 192 << 10
-	// maxConfigs bounds the parsed Settings that are kept.
+	// maxConfigs is the maximum number of parsed Settings in the cache.
 	maxConfigs = 1024
 )
 
 // ID is the hash of encoded Settings.
 type ID = [sha256.Size]byte
 
-// Serve does the jobs that arrive on a socket. It returns when the sender has gone and all connections have ended, or when ctx ends.
+// Serve handles the jobs that arrive on the socket. It returns when the sender has closed the socket and all connections have ended,
+// or when ctx is canceled.
 func Serve(ctx context.Context, socket *os.File) error {
 	jobs, err := adopt[*net.UnixConn](socket)
 	if err != nil {
@@ -47,7 +45,7 @@ func Serve(ctx context.Context, socket *os.File) error {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer func() { _ = jobs.Close() }() // only read from
+	defer func() { _ = jobs.Close() }() // nothing was written, so the error does not matter
 	defer context.AfterFunc(ctx, func() { _ = jobs.Close() })()
 	known := configs{}
 	message := make([]byte, maxJobBytes)
@@ -66,8 +64,9 @@ func Serve(ctx context.Context, socket *os.File) error {
 	}
 }
 
+// filesOf returns the file descriptors that were passed in a socket control message.
 func filesOf(control []byte) (files []*os.File) {
-	messages, _ := unix.ParseSocketControlMessage(control) // the caller counts the files
+	messages, _ := unix.ParseSocketControlMessage(control) // on an error, the job is dropped for having too few files
 	for i := range messages {
 		fds, _ := unix.ParseUnixRights(&messages[i])
 		for _, fd := range fds {
@@ -88,7 +87,7 @@ func adopt[T net.Conn](file *os.File) (T, error) {
 	return typed, err
 }
 
-// config is parsed Settings, or why they cannot be used.
+// config is the result of parsing Settings: a TLS configuration, or an error.
 type config struct {
 	tls    *tls.Config
 	client bool
@@ -97,7 +96,8 @@ type config struct {
 
 type configs map[ID]config
 
-// take closes the files. It returns nil if the process has run out of descriptors.
+// take builds the tunnel for one job, and closes the files. It returns nil if the job is incomplete or its sockets cannot be used,
+// which happens when the process runs out of file descriptors.
 func (all configs) take(message []byte, files []*os.File) *tunnel {
 	defer func() {
 		for _, f := range files {
@@ -119,6 +119,7 @@ func (all configs) take(message []byte, files []*os.File) *tunnel {
 	return &tunnel{TCPConn: outer, plain: plain, preface: bytes.Clone(message[len(ID{}):]), config: all.get(ID(message), files[2])}
 }
 
+// get returns the cached settings with this ID, or parses them from the file. A full cache evicts an arbitrary entry.
 func (all configs) get(id ID, file *os.File) config {
 	c, known := all[id]
 	if known {

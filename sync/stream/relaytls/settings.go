@@ -12,9 +12,10 @@ import (
 	"headgate/internal/certchain"
 )
 
-// Settings describe one end of TLS: that of a client if Peer is set, else that of a server.
+// Settings configures this process's end of a TLS connection. If Peer is set, the process is the TLS client of a backend. Otherwise it
+// is the TLS server.
 type Settings struct {
-	// Certificates are those of a server. A client gets the first one that fits it.
+	// Certificates are the server certificates. The first certificate that suits the ClientHello is presented.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	OnlyTLS13    bool          `json:"onlyTLS13,omitempty"`
 	Peer         *Peer         `json:"peer,omitempty"`
@@ -26,15 +27,15 @@ type Certificate struct {
 	Key   []byte   `json:"key"`
 }
 
-// Peer says how a peer is verified, and which certificate it is shown. The bytes are PEM.
+// Peer says how to verify a backend's certificate, and which client certificate to present to it. CA, Certificate and Key are PEM.
 type Peer struct {
-	// Name is sent as SNI. The peer's certificate must have it, unless there are DNSNames or URIs; then it must have one of these.
-	// A DNS name with "*." stands for all names below it.
+	// Name is sent as SNI, and the backend's certificate must be valid for it. If DNSNames or URIs are set, the certificate must match
+	// one of those instead. A DNS name such as "*.example.com" matches subdomains of any depth.
 	Name     string   `json:"name"`
 	DNSNames []string `json:"dnsNames,omitempty"`
 	URIs     []string `json:"uris,omitempty"`
 	CA       []byte   `json:"ca,omitempty"`
-	// SystemCA trusts the authorities of the host instead of CA.
+	// SystemCA selects the host's trusted root certificates instead of CA.
 	SystemCA    bool   `json:"systemCA,omitempty"`
 	Certificate []byte `json:"certificate,omitempty"`
 	Key         []byte `json:"key,omitempty"`
@@ -80,13 +81,15 @@ func (p *Peer) config() (*tls.Config, error) {
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
 	}
 	if len(p.DNSNames)+len(p.URIs) > 0 {
-		c.InsecureSkipVerify = true // crypto/tls can only compare with the SNI
+		// The built-in verification can only check the name that was sent as SNI, so verify replaces it.
+		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(s tls.ConnectionState) error { return p.verify(s.PeerCertificates, c.RootCAs) }
 	}
 	return c, nil
 }
 
-// verify checks a chain, which crypto/tls never leaves empty for a client, and its subject alternative names.
+// verify checks the backend's certificate chain and its subject alternative names. On the client side, crypto/tls guarantees that the
+// chain is not empty.
 func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
 	if err := certchain.Verify(chain, x509.VerifyOptions{Roots: roots}); err != nil {
 		return err

@@ -14,20 +14,23 @@ import (
 )
 
 const (
-	// A connection begins with a small buffer for each direction, and gets a large one when it fills that.
+	// Each direction of a connection starts with a small buffer, and switches to a large buffer once a read fills the small buffer.
 	smallBuffer, largeBuffer = 2 << 10, 32 << 10
-	// orphanTimeout is how long a receiver may stall once the stream process has closed the connection, and counts it no more.
+	// orphanTimeout is how long a write may stall on an orphaned connection. A connection is orphaned once the stream process has closed
+	// the plaintext socket, and so no longer counts it toward its limits.
 	orphanTimeout = time.Minute
 )
 
-// tunnel is one connection. As a net.Conn, it is what crypto/tls reads and writes.
+// tunnel copies one connection between a TCP socket that carries TLS, and a Unix socket that carries the plaintext to and from the
+// stream process (the parent). It is also the net.Conn underneath crypto/tls: see Read and Write.
 type tunnel struct {
 	*net.TCPConn
 	plain   *net.UnixConn
-	preface []byte
+	preface []byte // as TLS server: bytes already read from the client; as TLS client: bytes to send before the handshake
 	config  config
 }
 
+// run performs the handshake, reports its result on the plaintext socket, and copies data until both directions have ended.
 func (t *tunnel) run(ctx context.Context) {
 	var decrypting sync.WaitGroup
 	defer decrypting.Wait()
@@ -48,10 +51,10 @@ func (t *tunnel) run(ctx context.Context) {
 		_ = t.plain.CloseWrite()
 	})
 	_ = pass(secure, t.plain)
-	// Each direction ends by itself (half-close). These fail only if the other end has gone.
+	// Close only the encrypting direction (half-close). These calls fail only if the other end is already gone.
 	_, _, _ = t.plain.CloseRead(), secure.CloseWrite(), t.CloseWrite()
 	if raw, err := t.plain.SyscallConn(); err == nil {
-		_ = raw.Read(hungUp) // waits for it
+		_ = raw.Read(hungUp) // blocks until hungUp returns true
 	}
 }
 
@@ -75,7 +78,7 @@ func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 	return secure, secure.HandshakeContext(ctx)
 }
 
-// pass copies until either side ends, and returns the error of a failed read.
+// pass copies data until EOF or an error. It returns only read errors: a failed write counts as a normal end.
 func pass(to io.Writer, from io.Reader) error {
 	for buffer := make([]byte, smallBuffer); ; {
 		n, err := from.Read(buffer)
@@ -94,7 +97,7 @@ func pass(to io.Writer, from io.Reader) error {
 	}
 }
 
-// hungUp reports whether both directions of a socket have ended.
+// hungUp reports whether both directions of a socket have ended. poll reports a hangup even if no events are requested.
 func hungUp(fd uintptr) bool {
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0)
@@ -104,17 +107,19 @@ func hungUp(fd uintptr) bool {
 	}
 }
 
+// orphaned reports whether the plaintext socket has been closed at either end.
 func (t *tunnel) orphaned() bool {
 	gone := true
 	if raw, err := t.plain.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { gone = hungUp(fd) }) // fails if it is closed
+		_ = raw.Control(func(fd uintptr) { gone = hungUp(fd) }) // if this end is closed, Control fails and gone stays true
 	}
 	return gone
 }
 
+// Read returns the preface first, and then reads from the TCP socket.
 func (t *tunnel) Read(b []byte) (int, error) {
 	if len(t.preface) == 0 {
-		t.preface = nil
+		t.preface = nil // releases the memory
 		return t.TCPConn.Read(b)
 	}
 	n := copy(b, t.preface)
@@ -122,9 +127,10 @@ func (t *tunnel) Read(b []byte) (int, error) {
 	return n, nil
 }
 
+// Write writes to the TCP socket. It waits for a slow receiver without limit, unless the connection is orphaned.
 func (t *tunnel) Write(b []byte) (int, error) {
 	for written := 0; ; {
-		_ = t.SetWriteDeadline(time.Now().Add(orphanTimeout)) // the write fails as well
+		_ = t.SetWriteDeadline(time.Now().Add(orphanTimeout)) // if this fails, the write below fails too
 		n, err := t.TCPConn.Write(b[written:])
 		if written += n; !errors.Is(err, os.ErrDeadlineExceeded) || t.orphaned() {
 			return written, err
