@@ -1,5 +1,5 @@
-// Package routecheck lists the access checks that a request must pass on a route, such as an IP allowlist or a login, and the object
-// that asks for each. The admission webhook, `headgate lint`, `headgate explain` and the dashboard show these lists.
+// Package routecheck lists the access checks that a request must pass on a route, such as an IP allowlist or a login, each with the
+// Kubernetes object that requires it. The admission webhook, `headgate lint`, `headgate explain` and the dashboard show these lists.
 package routecheck
 
 import (
@@ -19,21 +19,22 @@ import (
 
 // Check is one test that the requests of a route must pass.
 type Check struct {
-	// Name is the block of a policy, or else that of a filter.
+	// Name is the section of the EdgePolicy that defines the check, such as "authenticate". Without a policy, it is the filter's name.
 	Name string `json:"name"`
-	// Kind and Object, "namespace/name", ask for it. An Ingress or route also stands for the defaults that the configuration gives it.
+	// Kind and Object ("namespace/name") identify the object that requires the check. A check that comes from the defaults in the host's
+	// configuration is attributed to the Ingress or route.
 	Kind   string `json:"kind"`
 	Object string `json:"object"`
-	// Except names the requests that the policy lets through.
+	// Except describes the requests that the policy exempts from the check.
 	Except string `json:"except,omitempty"`
 }
 
-// String gives the name, the origin and the exceptions.
+// String returns a text such as "authenticate of EdgePolicy shop/login", followed by any exceptions.
 func (c Check) String() string {
 	return c.Name + " of " + c.Kind + " " + c.Object + filter.Either(c.Except == "", "", ", except "+c.Except)
 }
 
-// Checks lists the address list of a route, and then its other checks in the order of their filters.
+// Checks lists a route's access checks: first the check of the client IP, and then the filters that restrict access, in their order.
 func Checks(r *model.Route) (checks []Check) {
 	if r.Clients != "" {
 		checks = append(checks, Check{Name: SourceRange, Kind: r.Source.Kind, Object: SourceName(r)})
@@ -46,6 +47,7 @@ func Checks(r *model.Route) (checks []Check) {
 		if rules, is := r.Filters[at].(snippet.Filter); is && !rules.Restricts {
 			continue
 		}
+		// A filter can combine several policies, and has one origin for each of them.
 		origins := filter.Origins(r.Filters[at])
 		for _, o := range origins {
 			checks = append(checks, Check{Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions()})
@@ -59,13 +61,14 @@ func Checks(r *model.Route) (checks []Check) {
 
 // CheckedPath is a path with its checks.
 type CheckedPath struct {
-	// Kind and Object, "namespace/name", are the source of the path.
+	// Kind and Object ("namespace/name") identify the Ingress or route that defines the path.
 	Kind   string `json:"kind"`
 	Object string `json:"object"`
-	// Path begins with the host, and ends with the conditions of the match.
+	// Path is the hostname and the path, such as "shop.example.com/cart", followed by any other match conditions.
 	Path   string  `json:"path"`
 	Checks []Check `json:"checks"`
-	// Closed says why the path is not served. Checks then has only those of its policies, as they are written.
+	// Closed is set if all requests for the path are rejected because of a configuration error, and gives the reason.
+	// Checks then lists only the checks that the specs of the route's policies declare.
 	Closed string `json:"closed,omitempty"`
 }
 
@@ -81,7 +84,7 @@ func (p CheckedPath) String() string {
 	return p.Path + ": " + cmp.Or(strings.Join(parts, " | "), "no checks")
 }
 
-// CheckedPaths lists the paths of the wanted routes. One that is the same on several listeners is listed once.
+// CheckedPaths lists the paths of the routes for which wanted returns true. A path that is identical on several listeners appears once.
 func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths []CheckedPath) {
 	seen := map[[3]string]bool{}
 	written := map[string][]Check{}
@@ -106,7 +109,7 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 	return paths
 }
 
-// writtenChecks lists the checks of some policies, the outermost first. known remembers those of each.
+// declaredChecks lists the checks that the named policies declare, in the order of names. cache holds the result for each policy.
 func writtenChecks(policies []*edgepolicy.Status, names []string, known map[string][]Check) []Check {
 	checks := []Check{}
 	for _, name := range names {
@@ -118,7 +121,7 @@ func writtenChecks(policies []*edgepolicy.Status, names []string, known map[stri
 	return checks
 }
 
-// checksOfPolicy reads the newest version, which need not be served.
+// checksOfPolicy lists the checks in the newest version of a policy, even if that version is not in effect.
 func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check) {
 	at := slices.IndexFunc(policies, func(s *edgepolicy.Status) bool { return s.Object.String() == name })
 	if at < 0 {

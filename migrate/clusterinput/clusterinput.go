@@ -32,7 +32,7 @@ type KubeconfigError struct{ Err error }
 func (e *KubeconfigError) Error() string { return e.Err.Error() }
 func (e *KubeconfigError) Unwrap() error { return e.Err }
 
-// dynamicClient is for commands that read a cluster once.
+// dynamicClient creates a client with a request timeout of one minute, which suits listing but not watching.
 func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest.Config, error) {
 	cluster, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: headgateVersion})
 	if err != nil {
@@ -48,15 +48,15 @@ func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest
 
 // Reader reads the objects of a cluster for a migration.
 //
-// A kind that is not installed has no objects. A kind that cannot be read never passes for an empty one: the reader either reports it as
-// not judged or fails, as framework.Kind specifies.
+// A kind whose CRD is not installed has no objects. But an unreadable kind is never treated as empty. Depending on its framework.Kind,
+// the Reader either fails, or adds a finding to the migration report that the kind could not be assessed ("not judged").
 type Reader struct {
 	client dynamic.Interface
 	// versions has the preferred version of each resource that the cluster serves.
 	versions map[schema.GroupResource]string
 	// failedGroups has the API groups whose discovery has failed, for example because Calico's own API server is down.
 	failedGroups map[string]error
-	// onUnreadable is called once for each kind that the migration has to do without, and reported has those kinds.
+	// onUnreadable is called when the migration continues without a kind. reported makes sure that this happens only once per kind.
 	onUnreadable func(framework.Kind, report.Finding)
 	reported     map[schema.GroupResource]bool
 }
@@ -87,7 +87,7 @@ func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.K
 		return nil, fmt.Errorf("list the kinds of the cluster: %w", err)
 	}
 	for _, list := range lists {
-		version, _ := schema.ParseGroupVersion(list.GroupVersion) // the client has written it
+		version, _ := schema.ParseGroupVersion(list.GroupVersion) // the discovery client returns only valid values
 		for _, resource := range list.APIResources {
 			r.versions[schema.GroupResource{Group: version.Group, Resource: resource.Name}] = version.Version
 		}
@@ -140,7 +140,7 @@ func (r *Reader) listKind(ctx context.Context, k framework.Kind, add ObjectHandl
 	}
 }
 
-// Get passes one object to add. A missing object is no error, because the migration reports it where it is referenced.
+// Get passes one object to add. A missing object is not an error, because the migration reports the broken reference itself.
 func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, add ObjectHandler) error {
 	object, err := r.clientOf(k).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if err == nil {
@@ -152,7 +152,8 @@ func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, ad
 	return nil
 }
 
-// continueWithout decides whether the migration can continue after reading a kind has failed. If so, it reports the kind as not judged.
+// continueWithout reports whether the migration can continue although a kind is unreadable. If so, it calls onUnreadable.
+// k.IfUnreadable describes the consequence for the user. If it is empty, a forbidden read is fatal.
 func (r *Reader) continueWithout(k framework.Kind, err error) bool {
 	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
 	switch {
@@ -181,7 +182,8 @@ func subjectOfKind(k framework.Kind) string {
 	return k.Resource
 }
 
-// ListManifests hands each object of a kind in the cluster to add, as a manifest. A custom resource that is not installed has none.
+// ListManifests calls add with the name and the JSON of each object of a kind in the configured namespaces.
+// If the kind's CRD is not installed, it does nothing.
 func ListManifests(ctx context.Context, c config.Config, headgateVersion, kindName string, add func(name string, content []byte)) error {
 	client, rest, err := dynamicClient(c.Kubeconfig, headgateVersion)
 	if err != nil {

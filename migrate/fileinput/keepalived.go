@@ -12,7 +12,8 @@ import (
 	"headgate/migrate/keepalived"
 )
 
-// ReadKeepalived reads a file, or standard input for "-". It stops one byte past the limit, so that Import can refuse the input.
+// ReadKeepalived reads a keepalived.conf, or reads input if name is "-". It reads at most one byte more than keepalived.MaxBytes, so
+// that the importer can detect and reject an oversized input.
 func ReadKeepalived(name string, in io.Reader) (keepalived.Source, error) {
 	if name != "-" {
 		// Opening a named pipe would block, and reading a folder gives an unhelpful error.
@@ -27,7 +28,7 @@ func ReadKeepalived(name string, in io.Reader) (keepalived.Source, error) {
 		if err != nil {
 			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
 		}
-		defer func() { _ = f.Close() }() // nothing was written
+		defer func() { _ = f.Close() }()
 		in = f
 	}
 	text, err := io.ReadAll(io.LimitReader(in, keepalived.MaxBytes+1))

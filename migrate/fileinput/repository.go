@@ -15,7 +15,8 @@ import (
 
 var errOutsideRepository = errors.New("the file is outside the named folders and their Git repositories")
 
-// PossibleOverlays returns the skipped folders that may hold a Kustomize overlay, except those that the user has named in paths.
+// PossibleOverlays takes the folders that the search for manifests has skipped, and returns the folders that may contain a Kustomize
+// overlay. It leaves out folders that are read anyway, through the paths on the command line.
 func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (folders []string) {
 	for _, folder := range skipped {
 		if mayHoldOverlay(folder) && !isNamed(folder.Path, paths) {
@@ -25,21 +26,21 @@ func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (fo
 	return folders
 }
 
-// mayHoldOverlay reports whether a skipped folder may hold a Kustomize overlay, which could add access control to a route. A link always
-// counts, because it may lead out of the repository, where the command reads nothing.
+// mayHoldOverlay reports whether a skipped folder may contain a Kustomize overlay, which could add access control to a route.
+// It is always true for a symlink, because the target may be outside the repository, where the command must not look.
 func mayHoldOverlay(folder manifestfiles.SkippedFolder) bool {
 	return folder.IsLink || filepath.Base(folder.Path) != ".git" && hasKustomization(folder.Path)
 }
 
 func hasKustomization(folder string) (found bool) {
-	_ = filepath.WalkDir(folder, func(_ string, entry fs.DirEntry, err error) error { // what cannot be read is no overlay either
+	_ = filepath.WalkDir(folder, func(_ string, entry fs.DirEntry, err error) error { // ignore unreadable entries
 		found = found || err == nil && strings.HasPrefix(strings.ToLower(entry.Name()), "kustomization")
 		return nil
 	})
 	return found
 }
 
-// isNamed reports whether a folder is one of the paths, or a link to a folder that the search of one of them finds anyway.
+// isCoveredByPaths reports whether folder resolves to one of the paths, or to a non-hidden folder below one of them.
 func isNamed(folder string, paths []string) bool {
 	target, err := filepath.EvalSymlinks(folder)
 	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
@@ -49,8 +50,8 @@ func isNamed(folder string, paths []string) bool {
 	})
 }
 
-// Repository lets kustomizations read the folders that the user has named, and the Git repositories that contain the input.
-// It refuses all other files, also if a symbolic link leads to them, and it refuses the folder .git, which may hold credentials.
+// Repository restricts the files that a kustomization may read to the paths on the command line and their Git repositories.
+// It refuses all other files, even through a symlink. It also refuses the folder .git, which may contain credentials.
 type Repository struct {
 	// folders are the readable folders, with symbolic links resolved.
 	folders []string
@@ -66,7 +67,7 @@ func NewRepository(workDir string, paths []string) *Repository {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(workDir, path)
 		}
-		if resolved, err := filepath.EvalSymlinks(path); err == nil { // the command reports a missing file
+		if resolved, err := filepath.EvalSymlinks(path); err == nil { // a missing file is reported elsewhere
 			r.folders = append(r.folders, resolved)
 			if root := r.Root(resolved); root != "" {
 				r.folders = append(r.folders, root)

@@ -25,11 +25,11 @@ const (
 	ObjectsFile = "objects.yaml"
 	// SecretsFile is the only output that has values of Secrets.
 	SecretsFile = "secrets.yaml"
-	// lastRunFile has no extension of a manifest, so that kubectl and headgate pass over it.
+	// lastRunFile has no .json or .yaml extension, so that kubectl and headgate do not read it as a manifest.
 	lastRunFile = ".last-run"
 )
 
-// lastRun is what a migration has generated in its folder. The next run compares the files with it to find a person's edits.
+// lastRun records the output of a migration. The next run compares the files with this record to detect manual edits.
 type lastRun struct {
 	// Digests holds the SHA-256 of each file.
 	Digests map[string]string `json:"digests"`
@@ -39,7 +39,8 @@ type lastRun struct {
 	Closed ClosingCauses `json:"closed,omitempty"`
 }
 
-// ClosingCauses maps a route of the input, such as "IngressRoute shop/web", to the IDs of the causes that close it.
+// ClosingCauses records why routes fail closed. A converted route rejects all requests if, for example, its access control could not
+// be converted. The map goes from an input route, such as "IngressRoute shop/web", to the IDs of the causes.
 type ClosingCauses map[string][]string
 
 // ClosingCausesOf collects the causes from the routes of a report.
@@ -56,7 +57,7 @@ func ClosingCausesOf(routes []report.Route) ClosingCauses {
 	return causes
 }
 
-// newSince returns the routes that have a cause which they did not have in an earlier run.
+// routesWithNewCauses returns the routes that fail closed for a cause that they did not have in the earlier run.
 func (c ClosingCauses) newSince(earlier ClosingCauses) (routes []string) {
 	for route, causes := range c {
 		if slices.ContainsFunc(causes, func(id string) bool { return !slices.Contains(earlier[route], id) }) {
@@ -78,13 +79,14 @@ func digestOf(content []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// editedContent returns the content of a file, unless the file is missing or is as the last run generated it.
+// editedContent returns the content of a file. edited is true if the file exists and differs from the output of the last run.
 func (l lastRun) editedContent(folder, name string) (content []byte, edited bool) {
 	content, err := os.ReadFile(filepath.Join(folder, name)) //nolint:gosec // the user's own folder
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
 
-// KeepEdits returns the generated objects with the edits that a person has made since the last run, and what the report says about them.
+// KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration
+// report, which say which edits were kept or lost. The edits of a route are dropped if the route now fails closed for a new cause.
 func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, []report.Finding) {
 	last := readLastRun(folder)
 	current, edited := last.editedContent(folder, ObjectsFile)
@@ -130,7 +132,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 			mode = 0o600
 		}
 		var backup string
-		if _, edited := last.editedContent(folder, name); edited || name == "headgate.yaml" { // that one comes first, and makes the folder
+		// headgate.yaml is the first name, and writing it with WriteWithBackup also creates the folder.
+		if _, edited := last.editedContent(folder, name); edited || name == "headgate.yaml" {
 			backup, err = setup.WriteWithBackup(path, files[name], mode)
 		} else {
 			err = statefile.Write(path, files[name], mode)
@@ -143,6 +146,6 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		}
 		this.Digests[name] = digestOf(files[name])
 	}
-	this.Digests[ObjectsFile] = digestOf(generated) // a file with edits must still count as edited
+	this.Digests[ObjectsFile] = digestOf(generated) // hash the unedited version, so that the next run sees the edits again
 	return backups, statefile.Save(filepath.Join(folder, lastRunFile), this, 0o600)
 }
