@@ -9,7 +9,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// ACME orders and renews certificates; an empty Email turns it off.
+// ACME is the acme section of headgate.yaml. It configures how TLS certificates are ordered and renewed from a certificate authority
+// (CA) such as Let's Encrypt. An empty Email turns the feature off.
+//
+// The comments and tags of the fields are published as the configuration reference. The type Key explains the tags.
 type ACME struct {
 	// Turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's terms of service. The CA gets this address.
 	Email string `mapstructure:"email" values:"email address" example:"ops@example.com" change:"restart"`
@@ -55,7 +58,8 @@ type ACME struct {
 	DNS ACMEDNS `mapstructure:"dns"`
 }
 
-// EAB binds the account to one that the CA knows (RFC 8555 section 7.3.4).
+// EAB configures external account binding, which links the ACME account to an existing customer account at the CA (RFC 8555 section
+// 7.3.4).
 type EAB struct {
 	// External account binding: the key ID that the CA has given you.
 	KeyID string `mapstructure:"keyID" values:"text" example:"kid-1" change:"restart"`
@@ -64,7 +68,7 @@ type EAB struct {
 	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/acme-eab.key" change:"restart" show:"plain" path:"input"`
 }
 
-// Challenge is how the CA checks a name.
+// Challenge is the method by which the CA verifies that the gateway controls a host name.
 type Challenge string
 
 // The challenges, by their names in ACME.
@@ -100,7 +104,7 @@ func (a ACME) DomainLimit() int {
 // Enabled reports whether certificates are ordered.
 func (a ACME) Enabled() bool { return a.Email != "" }
 
-// Directory is the URL of the CA.
+// Directory returns the URL of the CA's ACME directory. It expands the short names letsencrypt and staging.
 func (a ACME) Directory() string {
 	switch a.CA {
 	case "letsencrypt":
@@ -111,7 +115,7 @@ func (a ACME) Directory() string {
 	return a.CA
 }
 
-// StoredIn is SecretNamespace, or "" while ACME is off.
+// StorageNamespace returns the namespace of the Secrets that hold the account and the certificates, or "" if ACME is off.
 func (a ACME) StoredIn() string {
 	if !a.Enabled() {
 		return ""
@@ -132,19 +136,22 @@ func (v *checker) acme(a ACME) {
 	if (a.EAB.KeyID == "") != (a.EAB.KeyFile == "") {
 		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
 	}
+	// Each entry is a configuration key and its value, which must be an absolute path.
 	for _, f := range [][2]string{
 		{"caFile", a.CAFile}, {"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},
 		{"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile}, {"dns.hook", a.DNS.Hook},
 		{"dns.acmeSh.credentialsFile", a.DNS.AcmeSh.CredentialsFile}, {"dns.acmeSh.program", a.DNS.AcmeSh.Program},
 	} {
 		if f[1] != "" && !filepath.IsAbs(f[1]) {
-			v.fail("acme."+f[0], "it is not an absolute path: write one that begins with /etc/headgate/") // it may be the secret itself
+			// The message does not quote the value, because the user may have pasted the secret instead of its path.
+			v.fail("acme."+f[0], "it is not an absolute path: write one that begins with /etc/headgate/")
 		}
 	}
 	v.domains("acme.domains", a.Domains, "")
 	v.domains("acme.dns.domains", a.DNS.Domains, "")
 	v.domains("acme.wildcards", a.Wildcards, "*.")
 	for _, namespace := range append([]string{a.SecretNamespace}, a.Namespaces...) {
+		// ParseKey expects "namespace/name", so a dummy name is added.
 		if _, ok := ParseKey(namespace + "/a"); !ok {
 			key := "acme.namespaces"
 			if namespace == a.SecretNamespace {
@@ -156,6 +163,7 @@ func (v *checker) acme(a ACME) {
 	v.acmeDNS(a)
 }
 
+// validateDomains requires valid host names in lower case. prefix is "*." if every name must be a wildcard, and "" if none may be.
 func (v *checker) domains(key string, list []string, prefix string) {
 	for _, text := range list {
 		if name, err := model.ParseHostName(text); err != nil || string(name) != text || text == "" || name.Wildcard() != (prefix != "") {

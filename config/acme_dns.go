@@ -7,7 +7,11 @@ import (
 	"strings"
 )
 
-// ACMEDNS says how TXT records are written. At most one of RFC2136, CloudflareTokenFile, AcmeSh and Hook is set.
+// ACMEDNS is the acme.dns section of headgate.yaml. It configures the dns-01 challenge, in which headgate proves to a certificate
+// authority (CA) that it controls a name by writing a TXT record. RFC2136, CloudflareTokenFile, AcmeSh and Hook are alternative DNS
+// providers, of which at most one may be set.
+//
+// The comments and tags of the fields are published as the configuration reference. The type Key explains the tags.
 type ACMEDNS struct {
 	// Names at or below these are checked by dns-01, whatever acme.challenge says.
 	Domains []string `mapstructure:"domains" values:"list of domains" example:"[internal.example.com]" change:"restart" show:"plain"`
@@ -42,7 +46,7 @@ type AcmeSh struct {
 	Program string `mapstructure:"program" values:"absolute path" example:"/opt/acme.sh/acme.sh" change:"restart" show:"plain" perHost:"true" path:"installed"`
 }
 
-// RFC2136 is a name server that takes signed updates.
+// RFC2136 configures a name server that accepts dynamic DNS updates signed with a TSIG key.
 type RFC2136 struct {
 	// The name server that takes dynamic updates.
 	Server string `mapstructure:"server" values:"address:port" example:"192.0.2.53:53" change:"restart" show:"plain"`
@@ -57,6 +61,8 @@ type RFC2136 struct {
 	Algorithm string `mapstructure:"algorithm" default:"hmac-sha256" values:"hmac-sha1, -sha224, -sha256, -sha384, -sha512" change:"restart" show:"plain"`
 }
 
+// validateACMEDNS requires exactly one DNS provider if any setting needs the dns-01 challenge, and at most one otherwise. It also adds
+// the default port to resolvers that have none.
 func (v *checker) acmeDNS(a ACME) {
 	ways := []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook}
 	providers := len(slices.DeleteFunc(ways, func(s string) bool { return s == "" }))
@@ -64,7 +70,7 @@ func (v *checker) acmeDNS(a ACME) {
 	switch {
 	case providers > 1:
 		v.fail("acme.dns.hook", "there are several ways to change DNS: "+choice)
-	case providers == 1:
+	case providers == 1: // valid; the cases below apply if no provider is set
 	case len(a.Wildcards) > 0:
 		v.fail("acme.wildcards", "wildcards are proved by DNS: "+choice)
 	case len(a.DNS.Domains) > 0:
@@ -77,7 +83,8 @@ func (v *checker) acmeDNS(a ACME) {
 	addDNSPort(a.DNS.Resolvers)
 }
 
-// acmeShProvider is strict because the name becomes part of a file name and of a shell function's name.
+// acmeShProvider matches a valid provider name. The pattern is strict because the name becomes part of a file name and of a shell
+// function's name.
 var acmeShProvider = regexp.MustCompile(`^dns_[A-Za-z0-9_]{1,60}$`)
 
 func (v *checker) acmeSh(a AcmeSh) {

@@ -11,6 +11,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// The test prints the table of all upstreams (backends), the endpoints of one upstream in various states, and an upstream without
+// endpoints.
 func TestPeers(t *testing.T) {
 	var out bytes.Buffer
 	if err := Upstreams(&out, backends.List{Revision: 5, Upstreams: []backends.Upstream{
@@ -43,6 +45,7 @@ ADDRESS           WEIGHT  STATE                                      IN FLIGHT  
 [2001:db8::1]:80  1       draining, down, ejected for 10m0s (1 so far)  0          -         25%    -
 a/b/80: round_robin, 0 endpoints, revision 0
 `
+	// Whitespace is collapsed, so that the widths of the columns do not matter.
 	if d := cmp.Diff(strings.Join(strings.Fields(want), " "), strings.Join(strings.Fields(out.String()), " ")); d != "" {
 		t.Errorf("(-want +got):\n%s\n%s", d, out.String())
 	}

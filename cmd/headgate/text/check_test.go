@@ -9,6 +9,7 @@ import (
 	"headgate/ops/doctor"
 )
 
+// The report of `headgate doctor` shows a failure in capitals, each fix below its check, and the totals at the end.
 func TestChecks(t *testing.T) {
 	lines := []doctor.Line{
 		{Area: "proxy", Verdict: doctor.OK, Message: "fine"},

@@ -10,6 +10,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The gateway serves two Kubernetes clusters. Blue is the home cluster, which supplies the routes, and gets all traffic except for the
+// namespace shop, which was shifted to green. Green's API server is down, and the edge host edge3 has not confirmed the shift. The
+// test checks the output of the shift command and the clusters section of `headgate status`.
 func TestClusters(t *testing.T) {
 	at := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	blue := admin.Cluster{Name: "blue", Home: true, Weight: 100, Percent: 100, InUse: true, Source: admin.Source{Healthy: true}}
@@ -36,6 +39,7 @@ func TestClusters(t *testing.T) {
 	}
 }
 
+// A source stays Healthy until several requests in a row have failed. The status must still show the first error.
 func TestAnAPIServerThatHasJustFailedIsNotCalledHealthy(t *testing.T) {
 	blue := admin.Cluster{Name: "blue", Source: admin.Source{Healthy: true, Error: "timeout"}}
 	if status := printed(t, Status, admin.Status{Clusters: []admin.Cluster{blue}}); !strings.Contains(status, "API server failing") {

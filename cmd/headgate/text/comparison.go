@@ -11,10 +11,11 @@ import (
 	"headgate/ops/compare"
 )
 
-// shownObjects is how many objects of one difference get an example.
+// maxPrintedObjects is the maximum number of Kubernetes objects that are listed, each with an example request, for one difference.
 const shownObjects = 10
 
-// Comparison prints the report of compare, with the summary last.
+// Comparison prints the report of `headgate compare`, which sends the same requests to an old gateway and to its replacement. The
+// differences between the responses come first, and the totals last.
 func Comparison(w io.Writer, r compare.Report) error {
 	p := &page{labelWidth: 9, control: ' '}
 	for _, d := range r.Differences {
@@ -52,6 +53,7 @@ func Comparison(w io.Writer, r compare.Report) error {
 	return p.write(w)
 }
 
+// formatCounts lists each key with its count, sorted by key, for example "200 (12), 404 (3)".
 func tally[K int | string](counts map[K]int) string {
 	var parts []string
 	for _, key := range slices.Sorted(maps.Keys(counts)) {
@@ -60,13 +62,13 @@ func tally[K int | string](counts map[K]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// Bar is a progress bar. Only W must be set.
+// Bar is a progress bar. W is the only required field.
 type Bar struct {
 	W io.Writer
-	// Overwrite reuses one line, for a terminal. Otherwise each tenth is a new line.
+	// Overwrite redraws a single line, which suits a terminal. Otherwise a new line is printed at every 10% of progress.
 	Overwrite bool
 
-	tenths int // how many have been printed, the start included
+	tenths int // the progress, in tenths, at which the next line is printed
 }
 
 // Show draws the bar, and estimates the time that is left.
@@ -86,12 +88,13 @@ func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	if done > 0 && done < total {
 		left = fmt.Sprintf(", %s left", (elapsed / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
 	}
-	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", begin, width, strings.Repeat("=", done*width/total), done, total, left, end) // the work goes on without it
+	// A failure to draw the bar must not stop the work.
+	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", begin, width, strings.Repeat("=", done*width/total), done, total, left, end)
 }
 
 // End removes the bar from a terminal.
 func (b *Bar) End() {
 	if b.Overwrite {
-		_, _ = io.WriteString(b.W, eraseLine) // as in Show
+		_, _ = io.WriteString(b.W, eraseLine) // a leftover bar is harmless
 	}
 }

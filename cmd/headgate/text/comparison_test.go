@@ -6,8 +6,11 @@ import (
 	"time"
 )
 
+// The test formats each sample report in ops/compare/testdata and compares the text with the golden file in testdata/comparison.
 func TestComparison(t *testing.T) { printAll(t, "ops/compare", "comparison", Comparison) }
 
+// The test runs 200 steps of one second each. In a log, the bar prints 11 lines (0%, 10%, … 100%). On a terminal, it redraws one line
+// and erases it at the end.
 func TestBar(t *testing.T) {
 	var log, screen strings.Builder
 	inLog, onScreen := Bar{W: &log}, Bar{W: &screen, Overwrite: true}

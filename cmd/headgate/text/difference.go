@@ -8,7 +8,8 @@ import (
 	"headgate/api/diffreport"
 )
 
-// Difference prints what would change. Reloads come first, because they matter most.
+// Difference prints how a proposed change would affect the proxy. Changes that need a reload of nginx come first, because they are the
+// most disruptive. "Pushes" follow: these are changes that the running proxy applies without a reload.
 func Difference(w io.Writer, r diffreport.Report) error {
 	var b strings.Builder
 	sign := map[diffreport.Action]string{diffreport.Add: "+", diffreport.Edit: "~", diffreport.Remove: "-"}

@@ -8,6 +8,8 @@ import (
 	"headgate/gateway/plan"
 )
 
+// The test prints an empty report of `headgate diff`, and then a report with every kind of entry. Reloads are changes that need a
+// reload of nginx, and pushes are changes that do not.
 func TestDifference(t *testing.T) {
 	r := diffreport.Report{Revision: 7}
 	if got := printed(t, Difference, r); got != "nothing would change at revision 7\n" {

@@ -1,3 +1,3 @@
-// Package text formats the output of commands for a terminal. It prints only what is in the data that it is given, so that `-o json`
-// and the API offer the same information.
+// Package text formats the output of commands for a terminal. It adds no information to the data that it receives, so users of `-o
+// json` and of the API get the same facts as users of the text output.
 package text

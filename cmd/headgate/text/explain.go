@@ -12,7 +12,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Explanation prints the outcome of a request and its reason, then how it is routed, one fact per line.
+// Explanation prints the output of `headgate explain`, which shows how the gateway would handle a given request. The outcome and its
+// reason come first, followed by the routing details, one per line.
 func Explanation(w io.Writer, e explain.Explanation) error {
 	p := &explainPage{page{labelWidth: 12, control: '�'}}
 	p.result(e)
@@ -27,6 +28,7 @@ func Explanation(w io.Writer, e explain.Explanation) error {
 
 type explainPage struct{ page }
 
+// labelIfFirst returns the label for item 0 of a list and "" for the other items, so that the label is printed once.
 func onlyFirst(i int, label string) string {
 	if i > 0 {
 		return ""
@@ -110,6 +112,7 @@ func (p *explainPage) routing(e explain.Explanation) {
 	p.profile(e.Profile)
 }
 
+// printProfile prints the route's profile, which is its set of proxy settings: timeouts, buffering and the body size limit.
 func (p *explainPage) profile(x *explain.Profile) {
 	if x == nil {
 		return
@@ -124,6 +127,7 @@ func (p *explainPage) profile(x *explain.Profile) {
 	p.line("body limit", "%s", choose(x.MaxBodyBytes > 0, fmt.Sprintf("%d bytes", x.MaxBodyBytes), "none"))
 }
 
+// printEndpoints prints the backend (upstream) of the route and the state of its first endpoints (peers).
 func (p *explainPage) endpoints(e explain.Explanation) {
 	u := e.Upstream
 	if u == nil {
@@ -150,7 +154,7 @@ func (p *explainPage) endpoints(e explain.Explanation) {
 		if at := slices.IndexFunc(u.Troubled, func(v luapush.PeerView) bool { return v.Address == peer.Address }); at >= 0 {
 			state = u.Troubled[at]
 		}
-		if e.Profile != nil || peer.Draining { // the proxy knows the state of HTTP endpoints only
+		if e.Profile != nil || peer.Draining { // the proxy only tracks the health of HTTP endpoints, whose routes have a profile
 			text += ", " + peerState(state)
 		}
 		if state.LastError != nil {
@@ -171,7 +175,7 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 	if id == "" {
 		id = "(its Secret no longer exists)"
 	}
-	if c.Subject != "" { // a CA may leave it empty
+	if c.Subject != "" { // a CA may issue certificates without a subject
 		id += ", " + c.Subject
 	}
 	p.line("certificate", "%s, until %s", id, c.NotAfter.UTC().Format(time.DateOnly))
@@ -180,7 +184,7 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 	}
 }
 
-// filters lists the filters of the request, including a redirect or rewrite.
+// listFilters returns the filters that apply to the request. A redirect or a rewrite counts as a filter.
 func filters(e explain.Explanation) []string {
 	list := slices.Clone(e.Filters)
 	if e.Location != "" {

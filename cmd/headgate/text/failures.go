@@ -12,7 +12,7 @@ import (
 
 const maxFailureRows = 10
 
-// failures prints why requests have failed recently, and what to do about it.
+// printFailures prints why requests have failed in the last five minutes, with advice for each reason.
 func (p *page) failures(list []failure.Summary) {
 	for i, s := range list {
 		if i == maxFailureRows {
@@ -25,6 +25,7 @@ func (p *page) failures(list []failure.Summary) {
 	}
 }
 
+// describeFailedRoute names the route on which the requests failed, for example "shop.example.com (Ingress shop/web)".
 func failedRoute(s failure.Summary) string {
 	if s.Object == "" {
 		return cmp.Or(s.Host, "requests without a route")
@@ -32,6 +33,7 @@ func failedRoute(s failure.Summary) string {
 	return fmt.Sprintf("%s (%s %s)", cmp.Or(s.Host, "any host"), s.Kind, s.Object)
 }
 
+// printFailures prints the recent failures as a compact table for `headgate top`.
 func (v TopView) failures(w io.Writer, list []failure.Summary) {
 	if len(list) == 0 {
 		return

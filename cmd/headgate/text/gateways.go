@@ -12,7 +12,7 @@ import (
 	"headgate/ops/gateways"
 )
 
-// Gateways prints each Gateway with a table of its listeners and one of its routes.
+// Gateways prints the output of `headgate gateways`: for each Gateway API Gateway, a table of its listeners and a table of its routes.
 func Gateways(w io.Writer, l gateways.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	if len(l.Gateways) == 0 {
@@ -72,9 +72,11 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 	}
 }
 
+// withOrigin returns "name (origin)", or only the name if origin is empty. The origin says where an object was defined.
 func withOrigin(name, origin string) string { return name + choose(origin == "", "", " ("+origin+")") }
 
-// stateWithReasons gives each message once: one fault often makes several conditions false.
+// stateWithReasons returns the state of an object followed by the messages of its status conditions. It drops duplicate messages,
+// because one fault often makes several conditions false.
 func stateWithReasons(v gateways.Verdict) string {
 	parts := []string{string(v.State)}
 	for _, c := range v.Conditions {

@@ -9,7 +9,8 @@ import (
 	"headgate/group/gossip"
 )
 
-// GossipStatus prints members and keys, starting with what is wrong.
+// GossipStatus prints the state of the gossip protocol, over which the edge hosts of a group talk to each other. Problems come first,
+// followed by the member hosts and the encryption keys.
 func GossipStatus(w io.Writer, s gossip.Status) error {
 	p := &page{labelWidth: 11, control: ' '}
 	if s.Clash != "" {
@@ -26,6 +27,7 @@ func GossipStatus(w io.Writer, s gossip.Status) error {
 		}
 		p.line("member", "%s at %s", m.Name, m.Address)
 	}
+	// The first key encrypts messages. Further keys exist only during a rotation.
 	for i, id := range s.Keys {
 		if i == 0 {
 			p.line("key", "%s in use", id)
@@ -39,7 +41,7 @@ func GossipStatus(w io.Writer, s gossip.Status) error {
 	return p.write(w)
 }
 
-// Rotation prints the result of a key rotation for each host.
+// Rotation prints the result of rotating the gossip key: one line for each host, and then the keys that are now valid.
 func Rotation(w io.Writer, r gossip.Rotation) error {
 	var b strings.Builder
 	for _, o := range r.Hosts {

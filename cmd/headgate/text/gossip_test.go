@@ -10,8 +10,11 @@ import (
 	"headgate/group/gossip"
 )
 
-func TestGossipStatus(t *testing.T) { synctest.Test(t, gossipStatus) } // the clock stands still
+// The test runs with synctest's fake clock, so that the age of the problem is exactly 0s.
+func TestGossipStatus(t *testing.T) { synctest.Test(t, gossipStatus) }
 
+// testGossipStatus prints a status with every kind of line: a reason why the host must not serve (Clash), a peer with a wrong key, a
+// member, and the keys of an unfinished rotation.
 func gossipStatus(t *testing.T) {
 	s := gossip.Status{Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
 		Members: []gossip.Member{{Name: "b", Address: netip.MustParseAddrPort("10.0.0.2:7946")}},
@@ -33,6 +36,7 @@ key         33333333 retired at 1970-01-01T00:00:00Z
 	}
 }
 
+// Host b could not store the new gossip key, so the output must mark that host and say that the old key is still accepted.
 func TestRotation(t *testing.T) {
 	r := gossip.Rotation{Old: "1", New: "2", Used: true, Hosts: []gossip.Outcome{{Host: "a", OK: true, Message: "done"}, {Host: "b", Message: "add: write the keyring"}}}
 	want := "ok       a: done\nMISSING  b: add: write the keyring\nthe key 2 is in use, and 1 is still accepted"

@@ -10,7 +10,7 @@ import (
 	"headgate/ops/lint"
 )
 
-// Lint prints findings as compilers do, so that editors can jump to them.
+// Lint prints the findings of `headgate lint` in the "file:line: message" format of compilers, so that editors can jump to them.
 func Lint(w io.Writer, r lint.Report) error {
 	p := page{control: ' '}
 	for _, f := range r.Findings {
@@ -30,14 +30,16 @@ func Lint(w io.Writer, r lint.Report) error {
 	return p.write(w)
 }
 
-// LintForGitHub prints workflow commands, which GitHub Actions shows at the lines of a pull request.
+// LintForGitHub prints the findings as workflow commands of GitHub Actions, such as "::error file=a.yaml,line=3::message". GitHub
+// shows them as annotations in a pull request.
 func LintForGitHub(w io.Writer, r lint.Report) error {
+	// GitHub requires different escaping for the message of a command and for its properties.
 	data := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
 	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
 	var b strings.Builder
 	for _, f := range r.Findings {
 		place := fmt.Sprintf("file=%s,line=%d", property.Replace(f.File), f.Line)
-		if f.File == lint.Stdin && f.Template != "" { // a line of Helm's output is none of the template
+		if f.File == lint.Stdin && f.Template != "" { // line numbers in Helm's output do not match those in the template
 			place = "file=" + property.Replace(f.Template)
 		}
 		fmt.Fprintf(&b, "::%s %s,title=%s::%s\n", f.Severity, place, property.Replace(f.Reason), data.Replace(findingText(f)))

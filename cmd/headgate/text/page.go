@@ -8,14 +8,16 @@ import (
 	"headgate/internal/textfile"
 )
 
-// page collects lines that begin with a label.
+// page builds terminal output in two columns: a label, padded to labelWidth, and a text.
 type page struct {
 	text       strings.Builder
 	labelWidth int
-	// control replaces control characters: text from a client or another host must not begin a line or reach the terminal.
+	// controlReplacement is printed in place of each control character. This keeps text from a client or another host from forging lines
+	// or sending escape sequences to the terminal.
 	control rune
 }
 
+// addLine appends one line. Pass an empty label to continue the previous entry.
 func (p *page) line(label, format string, args ...any) {
 	text := textfile.Printable(fmt.Sprintf(format, args...), p.control)
 	p.text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.labelWidth, label, text), " ") + "\n")

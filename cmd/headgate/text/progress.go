@@ -7,23 +7,25 @@ import (
 	"time"
 )
 
-// Progress shows how many connections are still open. Only W must be set.
+// Progress shows how many client connections to the virtual IPs (VIPs) are still open while a host is drained. W is the only required
+// field.
 type Progress struct {
 	W io.Writer
-	// Overwrite reuses one line, for a terminal. Otherwise each change is a new line.
+	// Overwrite redraws a single line, which suits a terminal. Otherwise each new count is printed on its own line.
 	Overwrite bool
 
-	last int // what was shown last; 0: nothing
+	last int // 0 until a count has been shown
 }
 
 const (
-	// countPeriod is the time between two counts.
+	// pollInterval is how often the open connections are counted.
 	countPeriod = 500 * time.Millisecond
-	// eraseLine is ECMA-48: to the start of the line, and erase it.
+	// eraseLine moves the cursor to the start of the line and erases the line (an ECMA-48 escape sequence).
 	eraseLine = "\r\x1b[K"
 )
 
-// Wait shows the count until it is zero or ctx ends, and returns the last count. The end of ctx is not an error.
+// Wait polls count and shows the result until it is zero or ctx is done. It returns the last count. A cancelled or expired ctx is not
+// an error.
 func (p *Progress) Wait(ctx context.Context, count func() (int, error)) (left int, err error) {
 	ticker := time.NewTicker(countPeriod)
 	defer ticker.Stop()
@@ -51,7 +53,7 @@ func (p *Progress) show(open int) {
 		begin = eraseLine
 		end = ""
 	}
-	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // End reports a broken W
+	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // if W is broken, End reports the error
 }
 
 func connections(n int) string {
@@ -61,7 +63,7 @@ func connections(n int) string {
 	return fmt.Sprintf("%d connections", n)
 }
 
-// End writes the last line.
+// End prints the final message. On a terminal, the message replaces the count.
 func (p *Progress) End(format string, args ...any) error {
 	begin := ""
 	if p.Overwrite && p.last > 0 {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// counts gives one number after the other, the last for ever.
+// fakeCounter returns a connection counter that yields the given numbers in order, and then keeps repeating the last number.
 func counts(list ...int) func() (int, error) {
 	n := 0
 	return func() (int, error) {
@@ -19,6 +19,7 @@ func counts(list ...int) func() (int, error) {
 	}
 }
 
+// Four polls take three intervals. The repeated count of 3 is printed only once.
 func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -29,14 +30,16 @@ func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 			t.Fatal(left, err)
 		}
 		if took := time.Since(start); took != 3*countPeriod {
-			t.Errorf("it took %s", took)
+			t.Errorf("Wait took %s, want three poll intervals", took)
 		}
 		if want := "3 connections to the VIPs open\n1 connection to the VIPs open\nno connection is open\n"; out.String() != want {
-			t.Errorf("%q", out.String())
+			t.Errorf("got %q, want %q", out.String(), want)
 		}
 	})
 }
 
+// If connections stay open, Wait returns the last count at the deadline, and the final message replaces the progress line. If counting
+// fails, Wait returns the error.
 func TestProgressEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -46,10 +49,10 @@ func TestProgressEnds(t *testing.T) {
 		p := Progress{W: &out, Overwrite: true}
 		left, err := p.Wait(ctx, counts(9, 7))
 		if err := errors.Join(err, p.End("%d left", left)); err != nil || left != 7 || time.Since(start) != time.Minute {
-			t.Errorf("%d, %v after %s", left, err, time.Since(start))
+			t.Errorf("got %d connections and error %v after %s, want 7 after one minute", left, err, time.Since(start))
 		}
 		if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, eraseLine+"7 left\n") {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want one line that ends with the final message", got)
 		}
 	})
 	broken := errors.New("no /proc")

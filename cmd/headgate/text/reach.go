@@ -10,10 +10,13 @@ import (
 	"headgate/gateway/reach"
 )
 
-// Reach prints how pods are reached.
+// Reach prints the output of `headgate reach`. The gateway runs outside the Kubernetes cluster, so it chooses a method (a "way") to
+// reach the pods of each node, such as a kernel route or a NodePort, and tests it with probes. The output has three tables: the nodes,
+// the endpoints of each Service, and the probe results of each Service.
 func Reach(w io.Writer, r reach.Report) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "mode: %s\n", r.Mode)
+	// If most nodes become unreachable at once, the fault is probably on this host. The endpoints are then frozen instead of removed.
 	if r.Frozen != "" {
 		fmt.Fprintf(t, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", r.Frozen)
 	}
@@ -47,7 +50,7 @@ func Reach(w io.Writer, r reach.Report) error {
 	return nil
 }
 
-// serviceVerdicts prints what the probes of each Service have shown.
+// printServiceVerdicts prints the probe results of each Service. The header is printed with the first row, so an empty table is omitted.
 func serviceVerdicts(w io.Writer, services []reach.ServiceReport) {
 	header := "\nSERVICE\tPROBED FROM\tRESULT\n"
 	for _, s := range services {
@@ -64,6 +67,7 @@ func serviceVerdicts(w io.Writer, services []reach.ServiceReport) {
 	}
 }
 
+// formatPodRoute formats a kernel route to pods in the style of `ip route`.
 func podRoute(s reach.RouteState) string {
 	r := s.Route
 	line := fmt.Sprintf("%s via %s dev %s src %s", r.To, r.Via, r.Interface, r.Source)
@@ -76,6 +80,7 @@ func podRoute(s reach.RouteState) string {
 	return line
 }
 
+// printProbeResults prints the results of a node's probes in the last column of the node table.
 func probeRound(w io.Writer, title string, attempts []reach.Attempt) {
 	var results []string
 	for _, a := range attempts {

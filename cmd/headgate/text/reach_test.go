@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/reach"
 )
 
+// `headgate reach` shows how the gateway reaches the pods on each Kubernetes node. When the report is limited to the Service shop/web,
+// the output must leave out shop/web2 and the node n3, which only shop/web2 uses.
 func TestReachOfOneService(t *testing.T) {
 	const answer = `{"mode": "auto", "nodes": [
 		{"node": "n1", "family": "IPv4", "way": "route", "state": "up", "why": "pods answer",
@@ -37,6 +39,6 @@ shop/web/80  auto  -              n2    none    its pods are left out
 	}
 	var got strings.Builder
 	if err := text.Reach(&got, r.Only("shop/web")); err != nil || got.String() != want {
-		t.Errorf("%v\n%s", err, &got)
+		t.Errorf("error: %v; output:\n%s", err, &got)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"headgate/api/admin"
 )
 
-// fullestOfEachKind returns one resource for each kind, in the order of the list.
+// fullestOfEachKind returns the resource with the highest usage for each kind, in the order in which the kinds first appear. A
+// resource is something of limited capacity that the gateway can run out of, such as connections or shared memory.
 func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 	for _, r := range resources {
 		i := slices.IndexFunc(fullest, func(other admin.Resource) bool { return other.Kind == r.Kind })
@@ -22,7 +23,8 @@ func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 	return fullest
 }
 
-// resources prints the fullest resource of each kind, and every other one that is running out.
+// printResources prints the resources section of `headgate status`: the fullest resource of each kind, and every other resource that
+// is running out.
 func (p *statusPage) resources(s admin.Status) {
 	label := "resources"
 	for _, fullest := range fullestOfEachKind(s.Resources) {
@@ -46,8 +48,8 @@ func (p *statusPage) resources(s admin.Status) {
 	}
 }
 
-// resources prints one line with the three fullest kinds, and the resources that are low. The exhausted ones are already listed as
-// needing attention.
+// printResources prints the resources section of `headgate top`: one line with the three fullest kinds, and a line for each resource
+// that is low. Exhausted resources get no line here, because the section above already lists them as needing attention.
 func (v TopView) resources(w io.Writer, resources []admin.Resource) {
 	const kindsShown = 3
 	fullest := fullestOfEachKind(resources)

@@ -10,7 +10,8 @@ import (
 	"headgate/ops/services"
 )
 
-// Services prints a table of the TCP and UDP ports, and one of the address pools.
+// Services prints the output of `headgate services`: a table of the TCP and UDP ports that the gateway forwards, and a table of the
+// pools from which their IP addresses are allocated.
 func Services(w io.Writer, l services.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	if len(l.Services) == 0 {
@@ -20,8 +21,9 @@ func Services(w io.Writer, l services.List) error {
 	}
 	for _, s := range l.Services {
 		name := s.Namespace + "/" + s.Name
-		port := "-\t-\t-"
-		connections := "-\t-"
+		port := "-\t-\t-"     // PORT, PODS and METHOD
+		connections := "-\t-" // OPEN and TOTAL
+		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.
 		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
 		} else if s.Listener != "" {
@@ -35,6 +37,7 @@ func Services(w io.Writer, l services.List) error {
 		if s.Traffic != nil {
 			connections = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
 		}
+		// With direct server return, responses bypass the gateway. NotDirect says why this port cannot use it.
 		if s.NotDirect != "" {
 			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
 		}

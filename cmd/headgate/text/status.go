@@ -13,7 +13,10 @@ import (
 	"headgate/internal/health"
 )
 
-// Status prints the status of the host, starting with what is wrong.
+// Status prints the output of `headgate status` for one edge host, starting with the conditions that need attention.
+//
+// A "revision" numbers the routing state that the daemon pushes to nginx, and a "generation" identifies an nginx configuration. The
+// "grade" is the health rating by which the hosts decide who owns a virtual IP.
 func Status(w io.Writer, s admin.Status) error {
 	t := &statusPage{page{labelWidth: 13, control: ' '}, s.Time}
 	t.summary(s)
@@ -35,7 +38,7 @@ func Status(w io.Writer, s admin.Status) error {
 	return t.write(w)
 }
 
-// statusPage shows times relative to now.
+// statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
 type statusPage struct {
 	page
 	now time.Time
@@ -48,6 +51,7 @@ func (p *statusPage) ago(t time.Time) string {
 	return p.now.Sub(t).Round(time.Second).String() + " ago"
 }
 
+// forDuration returns the time since t as a suffix such as " for 5m0s", or "" if t is unknown.
 func (p *statusPage) since(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -55,7 +59,7 @@ func (p *statusPage) since(t time.Time) string {
 	return " for " + p.now.Sub(t).Round(time.Second).String()
 }
 
-// stateWord writes every state but "ok" in capitals, so that it stands out.
+// formatState returns every state except "ok" in capitals, so that it stands out.
 func stateWord(state health.State) string {
 	return choose(state == health.OK, string(state), strings.ToUpper(string(state)))
 }
@@ -67,12 +71,13 @@ func (p *statusPage) summary(s admin.Status) {
 		p.line("", "- %s", admin.OneLine(c.Message))
 		p.line("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
-	if s.Grade.Grade != "" { // a daemon of an older release has none
+	if s.Grade.Grade != "" { // daemons of older releases report no grade
 		p.line("grade", "%s", s.Grade)
 	}
 	p.line("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
 }
 
+// printSource prints where the Kubernetes objects come from, such as an API server or files, and whether that source works.
 func (p *statusPage) source(s admin.Status) {
 	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		choose(s.Source.Synced, "synced", "NOT SYNCED"), choose(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
@@ -84,7 +89,7 @@ func (p *statusPage) source(s admin.Status) {
 	}
 }
 
-// choose is the conditional operator for strings.
+// ifElse is the conditional operator (?:) for strings.
 func choose(yes bool, ifSo, ifNot string) string { //nolint:revive // flag-parameter: the boolean is the value to convert
 	if yes {
 		return ifSo
@@ -139,7 +144,7 @@ func (p *statusPage) proxy(s admin.Status) {
 	}
 }
 
-// process prints nothing for a process that is not needed.
+// printProcess prints the version and PID of another headgate process. process is nil if this host does not need that process.
 func (p *statusPage) process(label string, x *admin.Process) {
 	switch {
 	case x == nil:
@@ -150,7 +155,8 @@ func (p *statusPage) process(label string, x *admin.Process) {
 	}
 }
 
-// group prints nothing while no other host is known. The differences themselves are among the conditions.
+// printGroup prints whether this host differs from the other edge hosts, if it knows any. The details of a difference are printed with
+// the conditions in the summary.
 func (p *statusPage) group(g admin.Group) {
 	if g.Compared+len(g.Replication.Behind) == 0 {
 		return
@@ -173,7 +179,7 @@ func short(hash string) string {
 	return hash
 }
 
-// health prints nothing if there are no active health checks.
+// printHealthChecks prints the totals of the active health checks of endpoints, if there are any.
 func (p *statusPage) health(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return

@@ -12,6 +12,7 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 	expires := time.Date(2026, 12, 31, 0, 0, 0, 0, time.UTC)
 	var s admin.Status
 	s.Source.Credential = &admin.Credential{Kind: "token", Expires: expires, WarnFrom: expires.AddDate(0, 0, -30)}
+	// The keys are days relative to the expiry. The warning starts 30 days before it, and "" means that no warning is expected.
 	for days, want := range map[int]string{
 		-31: "",
 		-29: "needs a new kubeconfig: the token expires at 2026-12-31T00:00:00Z",
@@ -24,6 +25,7 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 	}
 }
 
+// The message already names the annotation, so the status must not print the field path as well.
 func TestStatusNamesAnAnnotationOnce(t *testing.T) {
 	got := printed(t, Status, admin.Status{Problems: []admin.Problem{{
 		Kind: "Ingress", Namespace: "shop", Name: "web", Field: "metadata.annotations[example.io/auth]",

@@ -20,6 +20,7 @@ func TestStatus(t *testing.T)      { printAll(t, "api/admin", "status", Status) 
 func TestVIPStatus(t *testing.T)   { printAll(t, "daemon/vipd", "vip", VIPStatus) }
 func TestExplanation(t *testing.T) { printAll(t, "ops/explain", "explain", Explanation) }
 
+// Error messages can contain untrusted text. In all three places, line breaks and terminal escape sequences must be replaced.
 func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	const message = "first\nMAINPID=1\x1b[31m"
 	s := admin.Status{Error: message, LastReload: &admin.Reload{Error: message}, Problems: []admin.Problem{{Message: message}}}
@@ -28,11 +29,12 @@ func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	}
 }
 
-// printAll prints the golden answers of a package. They are JSON, as a command gets them from the socket.
+// checkGoldenOutputs formats each JSON file in the testdata directory of packageDir with write, and compares the text with the golden
+// file of the same name in testdata/goldenDir. The JSON files are sample API responses, such as a command gets from the daemon.
 func printAll[T any](t *testing.T, room, folder string, write func(io.Writer, T) error) {
 	files, err := filepath.Glob(filepath.Join("../../..", room, "testdata", "*.json"))
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no answers in %s: %v", room, err)
+		t.Fatalf("no sample responses in %s: %v", room, err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".json")
@@ -59,6 +61,7 @@ func printed[T any](t *testing.T, write func(io.Writer, T) error, answer T) stri
 	return out.String()
 }
 
+// checkGolden compares got with the named file in testdata. With -update, it rewrites the file first.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	file := filepath.Join("testdata", name)

@@ -16,19 +16,22 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// TopView says how Top shows an overview. The zero value shows everything, with the busiest routes.
+// TopView holds the display options of `headgate top`, a live overview of traffic and health. The zero value has no size limit and
+// lists the busiest routes.
 type TopView struct {
-	// Width and Height are those of the terminal.
+	// Width and Height are the size of the terminal in characters. Zero means unlimited.
 	Width, Height int
-	Failing       bool
-	// Services are the TCP and UDP services, which an overview does not have.
+	// Failing lists the failing routes and services instead of the busiest.
+	Failing bool
+	// Services lists the TCP and UDP services. They are passed here because overview.Overview does not contain them.
 	Services []services.Service
 }
 
 // sparkWidth leaves room for a label and a value in 80 columns.
 const sparkWidth = 45
 
-// Top prints an overview.
+// Top prints one screen of `headgate top`. It shows the traffic of the whole group of edge hosts if the overview includes it, and
+// otherwise the traffic of this host.
 func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	t := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
@@ -47,12 +50,12 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	v.services(t)
 	v.failures(t, shown.Failures)
 	v.routes(t, shown)
-	_ = t.Flush() // a builder takes everything
+	_ = t.Flush() // writing to a strings.Builder cannot fail
 	_, err := io.WriteString(w, v.Fit(page.String()))
 	return err
 }
 
-// Fit cuts a page to the terminal.
+// Fit truncates a page to the width and height of the terminal.
 func (v TopView) Fit(page string) string {
 	var fitted strings.Builder
 	for i, line := range slices.Collect(strings.Lines(page)) {
@@ -68,7 +71,8 @@ func (v TopView) Fit(page string) string {
 	return fitted.String()
 }
 
-// rows returns how many of n items a section shows, so that the routes stay on the screen.
+// limitRows returns how many of n items a section may show. A section gets a tenth of the terminal's height, so that the routes at the
+// bottom stay on the screen.
 func (v TopView) rows(n int) int {
 	if v.Height == 0 {
 		return n
@@ -104,9 +108,10 @@ func topTraffic(w io.Writer, t traffic.Traffic, title string) {
 	row("p99", t.Now.P99Ms, t.Hour.P99Ms, latency)
 }
 
-// sparkline draws the highest value of each column, and a dot where nothing was measured.
+// sparkline draws values as a one-line bar chart, scaled to their peak. A column that covers several values shows the highest. A nil
+// value was not measured, and a column without any measurement shows a dot.
 func sparkline(values []*float64) (line string, peak float64) {
-	columns := slices.Repeat([]float64{-1}, sparkWidth)
+	columns := slices.Repeat([]float64{-1}, sparkWidth) // -1 marks a column without a measurement
 	for i, value := range values {
 		if at := i * sparkWidth / len(values); value != nil {
 			columns[at], peak = max(columns[at], *value), max(peak, *value)
@@ -136,7 +141,8 @@ func percent(share float64) string {
 	return fmt.Sprintf("%.1f%%", 100*share)
 }
 
-// latency shows only a bound for values in the first or last bucket of the histogram.
+// formatLatency formats a latency that was estimated from a histogram. For the first bucket (up to 5 ms) and the last (over 10 s),
+// only the bound is known.
 func latency(ms float64) string {
 	switch {
 	case ms == 0:
@@ -151,6 +157,7 @@ func latency(ms float64) string {
 	return ">10s"
 }
 
+// printHostsAndVIPs prints the health of each edge host and the owner of each virtual IP (VIP).
 func (v TopView) group(w io.Writer, o overview.Overview) {
 	lasting := func(since time.Time) string {
 		if since.IsZero() {
@@ -178,7 +185,8 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 }
 
-// purposeOf returns what the name of a VIP does not tell, such as ": 192.0.2.7, Gateway shop/public".
+// formatVIPDetails returns the address of a VIP and the object that uses it, such as ": 192.0.2.7, Gateway shop/public". It omits an
+// address that is also the VIP's name.
 func purposeOf(vip overview.VIP) string {
 	var addresses, parts []string
 	for _, withInterface := range vip.Addresses {
@@ -194,7 +202,7 @@ func purposeOf(vip overview.VIP) string {
 	return choose(len(parts) > 0, ": "+strings.Join(parts, ", "), "")
 }
 
-// shareOf returns the traffic of one host, to precede its health.
+// formatHostRate returns the request rate of one host as a prefix for its health, such as "120 req/s, ".
 func shareOf(g *traffic.GroupTraffic, host string) string {
 	if g == nil {
 		return ""
@@ -207,7 +215,7 @@ func shareOf(g *traffic.GroupTraffic, host string) string {
 	return "not counted, "
 }
 
-// services lists the busiest ones, or those that do not serve.
+// printServices lists the TCP and UDP services with the most open connections. With Failing, it only lists services that are not serving.
 func (v TopView) services(w io.Writer) {
 	const most = 10
 	list := slices.DeleteFunc(slices.Clone(v.Services), func(s services.Service) bool { return v.Failing && s.State == services.Serving })
@@ -218,7 +226,7 @@ func (v TopView) services(w io.Writer) {
 	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(open(b), open(a)) })
 	shown := min(most, v.rows(len(list)))
 	fmt.Fprintln(w)
-	_ = Services(w, services.List{Services: list[:shown]}) // a builder takes everything
+	_ = Services(w, services.List{Services: list[:shown]}) // w writes to a strings.Builder, which cannot fail
 	if n := len(list) - shown; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate services\n", n)
 	}

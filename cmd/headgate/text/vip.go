@@ -13,7 +13,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// VIPStatus prints what is wrong first, then who owns which VIP and why, then how the hosts see each other.
+// VIPStatus prints the output of `headgate vip status`: first the problems, then the owner of each virtual IP (VIP), and then the
+// state of the other edge hosts ("members"). The "term" of a VIP is a counter that rises with each new owner. A host's "grade" is the
+// health rating by which the owner is chosen.
 func VIPStatus(w io.Writer, s vipclient.Status) error {
 	p := &vipPage{page{labelWidth: 13, control: ' '}, s.Time}
 	p.summary(s)
@@ -40,7 +42,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	return p.write(w)
 }
 
-// vipPage shows times relative to now, in milliseconds below a second.
+// vipPage builds the output. It shows times relative to now. Times under a second keep their milliseconds.
 type vipPage struct {
 	page
 	now time.Time
@@ -53,7 +55,7 @@ func (p *vipPage) ago(t time.Time) string {
 	return p.age(t) + " ago"
 }
 
-// since returns " for" and the time since t, or "" if t is unknown.
+// forDuration returns the time since t as a suffix such as " for 5m0s", or "" if t is unknown.
 func (p *vipPage) since(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -89,6 +91,8 @@ func (p *vipPage) summary(s vipclient.Status) {
 	}
 }
 
+// printServices prints the TCP and UDP services that the kernel forwards. The state of their connections is copied to other hosts, so
+// that the connections survive a failover.
 func (p *vipPage) services(s *vipclient.Services) {
 	if s == nil {
 		return
@@ -117,6 +121,7 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		words = append(words, "stopping")
 	}
+	// The note about addresses that outlive the process does not apply if all VIPs are announced by BGP.
 	if s.Lasting && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
 		words = append(words, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
@@ -161,6 +166,7 @@ func (p *vipPage) vip(v speaker.VIPStatus) {
 	}
 }
 
+// printMemberViews prints what each member reports about its own role for one VIP.
 func (p *vipPage) views(views []speaker.View) {
 	for _, view := range views {
 		able := ""
@@ -178,6 +184,7 @@ func more(n int) string {
 	return fmt.Sprintf(" and %d more", n)
 }
 
+// printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) hosts(s vipclient.Status) {
 	detectors := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Detectors {
@@ -224,6 +231,7 @@ func (p *vipPage) member(member speaker.MemberStatus, d heartbeat.MemberStatus) 
 	}
 }
 
+// printFlows lists the VIPs whose open connections are kept alive for a while after a handover.
 func (p *vipPage) flows(list []vipclient.Flow) {
 	for _, f := range list {
 		to := ""
@@ -234,7 +242,7 @@ func (p *vipPage) flows(list []vipclient.Flow) {
 	}
 }
 
-// recent shows the last transitions, the newest first.
+// printTransitions prints the latest state changes of the VIPs, newest first.
 func (p *vipPage) recent(list []speaker.Transition) {
 	const most = 10
 	for i := len(list) - 1; i >= max(0, len(list)-most); i-- {

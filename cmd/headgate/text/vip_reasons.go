@@ -6,7 +6,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// explainReason completes the sentence "this host has been active (or backup) for a minute, because …".
+// explainReason explains why this host became the active owner of a virtual IP (VIP), or a backup. The result completes a sentence of
+// `headgate vip status`, such as "it has been active for 1m0s, because …".
 func explainReason(reason speaker.Reason) string {
 	clauses := map[speaker.Reason]string{
 		speaker.Adopted:       "it kept the address over a restart",
