@@ -14,15 +14,16 @@ import (
 // hashDigits is the length of filter.Hash. No name that contains a hash is shorter.
 const hashDigits = 32
 
-// commonHashes hashes pushed objects so that two hosts with the same source get the same result.
+// commonHashes hashes the objects of the proxy's configuration so that two gateway hosts with the same Kubernetes objects get the same
+// result. The hosts compare these hashes to detect drift.
 //
-// An object's own hash does not do that. Each host fetches the keys of an identity provider at its own time, so the provider has another
-// name on each host. That name is in the body of every route that uses the provider. A large check or a page of rules is in turn named
-// after the hash of its body, which passes the difference on to the routes and hosts that refer to it.
+// An object's own hash is not enough. Each host fetches the keys of an identity provider at a different time, so the provider's object
+// has a different hash, and thus a different name, on each host. Every object that refers to the provider contains that name, and some
+// of those objects are named after their own hash too. So the difference spreads along the references.
 type commonHashes struct {
-	// shared holds the objects that other objects can refer to, by the name that those use. It is nil without providers.
+	// shared holds the objects that other objects can refer to, by name. It is nil if there are no identity providers.
 	shared map[string]*luastate.Object
-	// done holds the results so far, by the object's own hash.
+	// cache maps an object's own hash to its common hash.
 	done map[string]string
 }
 
@@ -36,6 +37,7 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 			c.shared[path.Base(o.Pointer)] = o
 		}
 	}
+	// A provider's common hash covers only what is to be fetched, and not the fetched keys.
 	for _, p := range providers {
 		if o := c.shared[p.Name]; o != nil {
 			asked := p.Value.(provider.Provider).Fetch
@@ -56,6 +58,7 @@ func (c commonHashes) of(o *luastate.Object) string {
 	c.done[o.Hash] = o.Hash // ends the recursion if a body contains its own name
 	var body []byte
 	replaced := false
+	// The body is JSON, so splitting at the quotes isolates each string that may be a reference.
 	for text := range bytes.SplitSeq(o.Body, []byte(`"`)) {
 		if len(text) >= hashDigits {
 			if target := c.shared[string(text)]; target != nil && c.of(target) != target.Hash {

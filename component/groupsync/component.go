@@ -56,7 +56,7 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				s.Group.LacksUnknown = files.Unasked() // first, so that an answer in between is not missed
+				s.Group.LacksUnknown = files.Unasked() // read this first, or a response that arrives between the two calls could be missed
 				s.Group.Lacks = files.Lacks()
 			}
 		},

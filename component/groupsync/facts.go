@@ -17,7 +17,10 @@ import (
 	"headgate/group/drift"
 )
 
-// stamp is a cheap way to notice that the facts may have changed: it differs after every reload and every sync run.
+// The gateway hosts of a group compare "facts" to detect drift: their configuration, their installed files, and what their proxies serve.
+// This file collects this host's facts. Each fact is a name with a value that should be equal on all hosts.
+
+// stamp is a cheap way to notice that the facts may have changed. It differs after every reload and every pass of the reconcile loop.
 type stamp struct {
 	config *config.Config
 	passes uint64
@@ -43,7 +46,7 @@ func facts(h *component.Host) drift.Facts {
 		}
 		items[drift.Files] = maps.All(names)
 	}
-	// A daemon that has restarted without its source has built and pushed nothing, although its proxy serves the state log.
+	// A daemon that has restarted while its cluster is unreachable has built nothing, so it cannot describe what its proxy serves.
 	if loop := h.Loop(); loop.Result != nil && !loop.Pushed.Empty() {
 		items[drift.State] = servedItems(loop.Pushed, loop.Result)
 	}
@@ -69,8 +72,8 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 	return names, true
 }
 
-// servedItems lists the served state. It compares an upstream by its endpoints, because the peers in use depend on each host's own
-// health checks and routes.
+// servedItems lists what the proxy serves. For a backend, it uses the endpoints from Kubernetes. The addresses that the proxy really
+// uses would differ, because they depend on each host's health checks and network routes.
 func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
 		if !pushedItems(pushed, r.Providers, yield) {
@@ -87,7 +90,7 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 			}
 		}
 		for _, s := range r.Model.Streams {
-			text, _ = json.Marshal(s) // it has nothing that cannot be encoded
+			text, _ = json.Marshal(s) // cannot fail for this type
 			name := fmt.Sprintf("%s %s/%s at %s/%s %s", s.Kind, s.Namespace, s.Name, s.Address, string(s.Transport), string(s.ServerName))
 			if !yield(strings.TrimSpace(name), string(text)) {
 				return
@@ -96,8 +99,9 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 	}
 }
 
-// pushedItems has one item for all values that routes share, because their names may be hashes of secrets. It leaves out the ports and
-// the global settings, which follow from each host's configuration.
+// pushedItems yields a hash for each object that was pushed to the proxy. Values that routes share, such as keys, are combined into
+// one item, because their names may be hashes of secrets. Ports and global settings are left out, because they come from each host's
+// own configuration.
 func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
 	objects := pushed.Objects()
 	hashes := newCommonHashes(objects, providers)

@@ -22,7 +22,8 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// hostWith returns a host whose loop is in the given state.
+// hostWith returns a gateway host whose reconcile loop is in the given state. Hosts compare their "facts" to detect drift, and these
+// tests check which facts a host reports.
 func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 	t.Helper()
 	store, err := manifeststore.Open(t.TempDir())
@@ -40,8 +41,9 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 	}
 }
 
-// stateOf builds a policy that checks tokens, as the host with the given number would. Each host has fetched the provider's keys at
-// another time, and has got another address for the provider's name. The policy applies to an Ingress and to a host with many rules.
+// stateOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
+// fetched the identity provider's keys at different times, and resolved its name to different addresses. The policy applies to an
+// Ingress, and to a host name with so many rules that they are split into pages.
 func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]string {
 	t.Helper()
 	w := composetest.NewWorld()
@@ -89,6 +91,7 @@ func differing(a, b map[string]string) (names []string) {
 
 func TestWhatEachHostFetchesItselfIsNoDifference(t *testing.T) {
 	const issuer = "https://id.example.com"
+	// With this many audiences, the JWT check is stored as a separate object that is named after its hash.
 	var many []string
 	for i := range 16 {
 		many = append(many, fmt.Sprint(strings.Repeat("a", 200), i))

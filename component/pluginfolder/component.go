@@ -2,8 +2,8 @@ package pluginfolder
 
 import "headgate/component"
 
-// Component connects the plugin folder to the daemon. If a plugin cannot be loaded and has no last good version, it is missing from the
-// snapshot, and the routes that reference it fail closed.
+// Component makes the daemon load the administrator's Lua plugins from a folder, and follow their changes. If a plugin cannot be
+// loaded and has no earlier working version, the routes that use it reject all requests (they fail closed).
 func Component(h *component.Host) component.Component {
 	source := New(Config{
 		Path:     h.Config.PluginDir,

@@ -14,10 +14,11 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
-// folder is what the files last said.
+// folder tracks the Lua plugins in the administrator's folder. It keeps the last good version of each plugin, so that a broken edit
+// does not take the plugin away.
 type folder struct {
 	path string
-	// proxy is nil where the folder is only looked at.
+	// proxy test-loads new versions. It is nil in commands that only read the folder.
 	proxy pluginfile.Loader
 	// writing reports whether a program is writing a file; it may be nil.
 	writing func(path string) bool
@@ -27,14 +28,16 @@ type folder struct {
 }
 
 type file struct {
-	// good is the newest version that the proxy has loaded, and newest the one in the file, unless that has a mistake. Both may be nil.
+	// good is the last version that the proxy has loaded successfully. newest is the version in the file, if it has no known error. Both
+	// may be nil.
 	good, newest *snapshot.Plugin
-	// text is what newest or mistake were made of.
+	// text is the content of the file when it was last parsed.
 	text    string
 	mistake *pluginfile.Error
 }
 
-// served prefers a version that is known to load. A proxy that is yet to start cannot say so of any.
+// served returns the last good version. If there is none, for example because the proxy has not started yet, it returns the untested
+// version.
 func (f *file) served() *snapshot.Plugin {
 	if f.good != nil {
 		return f.good
@@ -42,7 +45,7 @@ func (f *file) served() *snapshot.Plugin {
 	return f.newest
 }
 
-// goodFile holds the sources of the good versions by name, so that a restart does not lose one that its file no longer has.
+// goodFile returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.
 func goodFile(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
 
 func newFolder(path string, good map[string]string) *folder {
@@ -55,12 +58,13 @@ func newFolder(path string, good map[string]string) *folder {
 	return f
 }
 
-// Read lays the plugins of a folder over a snapshot, as the daemon would. It asks no proxy, and writes nothing.
+// Read adds the plugins of a folder to a snapshot, as the daemon would. It does not test them in the proxy, and writes nothing.
 func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *snapshot.Snapshot {
-	if path == "" { // as a daemon of an older release says
+	if path == "" { // a daemon of an older release reports no plugin folder
 		return base
 	}
-	good, _ := statefile.Read(goodFile(stateDir), statefile.JSON[map[string]string]) // not every user may read it
+	// ignore the error, because the user may lack permission
+	good, _ := statefile.Read(goodFile(stateDir), statefile.JSON[map[string]string])
 	f := newFolder(path, good)
 	f.scan(ctx)
 	return base.WithPlugins(f.content())
@@ -68,7 +72,7 @@ func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *
 
 func (f *folder) pathOf(name string) string { return filepath.Join(f.path, name+pluginfile.Extension) }
 
-// scan reads all files. If the folder cannot be read, all stays as it was.
+// scan reads all plugin files. If the folder cannot be read, the known plugins stay unchanged.
 func (f *folder) scan(ctx context.Context) {
 	files, err := adminfile.List(f.path, pluginfile.Extension)
 	if f.fault = nil; err != nil {
@@ -84,6 +88,7 @@ func (f *folder) scan(ctx context.Context) {
 	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !found[name] })
 }
 
+// scanFile reads and parses one plugin, and lets the proxy test-load a new version.
 func (f *folder) visit(ctx context.Context, name string) {
 	if f.files[name] == nil {
 		f.files[name] = &file{}
@@ -91,7 +96,7 @@ func (f *folder) visit(ctx context.Context, name string) {
 	known, path := f.files[name], f.pathOf(name)
 	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
 	case f.writing != nil && f.writing(path):
-		return // an event follows when it is closed
+		return // the file is scanned again when the writer closes it
 	case err != nil:
 		*known = file{good: known.good, mistake: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
 	case string(text) != known.text || known.text == "":
@@ -114,7 +119,7 @@ func (f *folder) visit(ctx context.Context, name string) {
 	}
 }
 
-// untried reports whether the proxy has yet to say if it can load a file.
+// hasUntested reports whether a new version still has to be tested by the proxy.
 func (f *folder) untried() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(one *file) bool { return one.newest != nil && one.newest != one.good })
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// proxy refuses each source that has the word "unloadable".
+// fakeProxy test-loads Lua plugins. It reports an error in line 7 for any source that contains the word "unloadable".
 type proxy struct{ down bool }
 
 func (p *proxy) LoadPlugin(_ context.Context, name, source string, _ []string) (string, error) {
@@ -22,6 +22,8 @@ func (p *proxy) LoadPlugin(_ context.Context, name, source string, _ []string) (
 	return "", nil
 }
 
+// The steps edit one plugin file in sequence. A new version may replace the last good version only if the proxy can load it, and only
+// if other users cannot write to it. The version is the text of the Lua comment in the file.
 func TestWhichVersionIsServed(t *testing.T) {
 	dir, p := t.TempDir(), &proxy{down: true}
 	path := filepath.Join(dir, "p.lua")
@@ -32,7 +34,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 	for _, step := range []struct {
 		what          string
 		do            func() error
-		served, fault string
+		served, fault string // the expected version, and the location of the expected error; "" for none
 	}{
 		{"the first version does not wait for the proxy", write("1"), "1", ""},
 		{"the proxy starts", func() error { p.down = false; return nil }, "1", ""},
@@ -41,13 +43,13 @@ func TestWhichVersionIsServed(t *testing.T) {
 		{"the proxy refuses it", write("unloadable"), "1", "p.lua:7"},
 		{"it is fixed", write("2"), "2", ""},
 		{"the proxy stops", func() error { p.down = true; return write("3")() }, "2", ""},
-		{"it is back", func() error { p.down = false; return nil }, "3", ""},
-		{"anybody may write the file", func() error { return errors.Join(write("4")(), os.Chmod(path, 0o666)) }, "3", "p.lua"},
-		{"or its group", func() error { return os.Chmod(path, 0o664) }, "3", "p.lua"},
-		{"or the folder", func() error { return errors.Join(os.Chmod(path, 0o644), os.Chmod(dir, 0o777)) }, "3", "p.lua"},
-		{"nobody may", func() error { return os.Chmod(dir, 0o755) }, "4", ""},
-		{"it is removed", func() error { return os.Remove(path) }, "", ""},
-		{"nothing of it is remembered", write("unloadable"), "", "p.lua:7"},
+		{"the proxy is back", func() error { p.down = false; return nil }, "3", ""},
+		{"the file is world-writable", func() error { return errors.Join(write("4")(), os.Chmod(path, 0o666)) }, "3", "p.lua"},
+		{"the file is group-writable", func() error { return os.Chmod(path, 0o664) }, "3", "p.lua"},
+		{"the folder is world-writable", func() error { return errors.Join(os.Chmod(path, 0o644), os.Chmod(dir, 0o777)) }, "3", "p.lua"},
+		{"the permissions are fixed", func() error { return os.Chmod(dir, 0o755) }, "4", ""},
+		{"the file is removed", func() error { return os.Remove(path) }, "", ""},
+		{"the removed plugin has no last good version", write("unloadable"), "", "p.lua:7"},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatal(err)

@@ -1,6 +1,6 @@
-// Package pluginfolder adds the plugins in the administrator's folder to the snapshots of a source, and follows their changes. A new
-// version is served once the proxy has loaded it on trial. A file with a mistake becomes a Fault, and its last good version stays, also
-// over a restart. Component connects it to the daemon as a snapshot layer.
+// Package pluginfolder watches the administrator's folder of Lua plugins, and adds the plugins to the snapshot from which the daemon
+// builds the proxy's configuration. A new version is served only after the proxy has test-loaded it. A broken file is reported as a
+// Fault, and its last good version stays in use, even across a restart.
 package pluginfolder
 
 import (
@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	// rescan is for file systems that send no events, and retry for a proxy that has not answered.
+	// rescanInterval covers file systems that send no change events. retryInterval applies while the proxy has not responded to a test.
 	rescan, retry = 30 * time.Second, time.Second
-	// An editor's save is several events, and the moment between its unlink and its rename must not count as a removal.
+	// A scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may save by deleting and
+	// renaming, and the moment in between must not count as a removal.
 	quiet         = 60 * time.Millisecond
 	settleTimeout = 500 * time.Millisecond
 )
@@ -38,9 +39,9 @@ type Config struct {
 type Source struct {
 	*layers.Notifier
 	config  Config
-	rescans chan chan struct{} // unbuffered; Run closes what it gets after its next look
+	rescans chan chan struct{} // Run closes each received channel after its next scan
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	read    bool
 	plugins []*snapshot.Plugin
 	faults  []snapshot.Fault
@@ -58,7 +59,7 @@ func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return base.WithPlugins(s.plugins, s.faults), s.read
 }
 
-// Run watches the folder until ctx ends. Nothing that it meets on disk ends it.
+// Run watches the folder until ctx ends. Errors on disk are reported as faults, and do not stop it.
 func (s *Source) Run(ctx context.Context) error {
 	saved, err := statefile.Load(goodFile(s.config.StateDir), statefile.JSON[map[string]string])
 	if err != nil {
@@ -93,7 +94,7 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// save returns what is on the disk afterwards.
+// save writes the last good versions if they differ from saved. It returns the versions that are on disk afterwards.
 func (s *Source) save(saved, good map[string]string) map[string]string {
 	if maps.Equal(saved, good) {
 		return saved

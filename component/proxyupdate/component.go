@@ -1,6 +1,7 @@
-// Package proxyupdate makes an update of nginx, OpenSSL, LuaJIT or a Lua library take effect. The daemon compares the files that the proxy
-// has loaded with those on disk. If they differ, it waits for the package manager and for the other hosts, tries the new nginx in private,
-// and then switches to it. `headgate proxy upgrade` runs the last two steps. See docs/design/0063-proxy-updates.md.
+// Package proxyupdate makes an update of nginx, OpenSSL, LuaJIT or a Lua library take effect. The daemon compares the files that the
+// proxy has loaded with the files on disk. If they differ, it waits until the package manager has finished and no other gateway host
+// is upgrading. It then tests the new nginx in a temporary instance, and switches to it. `headgate proxy upgrade` runs the test and
+// the switch on demand. See docs/design/0063-proxy-updates.md.
 package proxyupdate
 
 import (
@@ -19,7 +20,7 @@ func Component(h *component.Host) component.Component {
 		Name:       "proxy-update",
 		MetricDocs: metricTable().Docs(),
 	}
-	if h.Private {
+	if h.Private { // the temporary gateway of a command is never upgraded
 		return c
 	}
 	files := &fileComparer{askProxy: h.Proxy.LoadedFiles}

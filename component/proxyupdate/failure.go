@@ -9,13 +9,14 @@ import (
 	"headgate/sync/assemble"
 )
 
-// failure describes an upgrade that has failed. It is valid as long as the same master process runs.
+// failure describes a failed switch to an updated nginx. It applies as long as the old nginx master, MasterPID, keeps running.
 type failure struct {
 	MasterPID int    `json:"masterPid"`
 	Error     string `json:"error"`
 }
 
-// failureFile is the path at which an Upgrade leaves its failure for the daemon, which is usually another process of another user.
+// failureFile is the path of the file through which an upgrade reports its failure to the daemon. A file is needed because the upgrade
+// usually runs in another process, as another user.
 type failureFile string
 
 func failureFileOf(paths assemble.Paths) failureFile {
@@ -24,8 +25,8 @@ func failureFileOf(paths assemble.Paths) failureFile {
 
 func (f failureFile) write(what failure) error { return statefile.Save(string(f), what, 0o640) }
 
-// read returns the zero value if the file is missing, damaged, or a link that the proxy's user has made.
-// The next attempt writes it again.
+// read returns the zero value if the file is missing or damaged. It does not follow a symlink, because the proxy's user could have
+// planted it.
 func (f failureFile) read() failure {
 	var what failure
 	if text, err := readSmallFile(string(f), syscall.O_NOFOLLOW); err != nil || json.Unmarshal(text, &what) != nil {

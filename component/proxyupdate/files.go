@@ -19,10 +19,10 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// comparison says how the running proxy differs from the files on disk.
+// comparison says which binaries and Lua libraries of the running nginx have been updated on disk.
 type comparison struct {
 	masterPID int
-	// replaced are the paths that have other content on disk than in the proxy, sorted.
+	// replaced lists the sorted paths whose content on disk differs from what nginx has loaded.
 	replaced []string
 	// diskStamp changes whenever one of the proxy's files does.
 	diskStamp string
@@ -87,6 +87,7 @@ func readSmallFile(path string, flags int) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(file, maxBytes))
 }
 
+// stampOf returns a string with the inode number and the change time of each file.
 func stampOf(paths []string) string {
 	var stamp strings.Builder
 	for _, path := range paths {

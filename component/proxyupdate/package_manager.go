@@ -17,7 +17,7 @@ func packageManagerLocks() []string {
 func anyLocked(paths []string) bool {
 	locks, err := os.ReadFile("/proc/locks")
 	if err != nil {
-		return false // the trial still refuses a half-installed nginx
+		return false // safe, because a half-installed nginx fails the test run before the switch
 	}
 	for _, path := range paths {
 		var info unix.Stat_t

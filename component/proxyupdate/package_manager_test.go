@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Package managers hold a write lock on a file while they install. A read lock, no lock or a missing file must not count.
 // test/system/boot has the same check with the real apt and dnf.
 func TestOnlyAWriteLockMeansThatPackagesAreBeingInstalled(t *testing.T) {
 	file, err := os.Create(filepath.Join(t.TempDir(), ".rpm.lock"))

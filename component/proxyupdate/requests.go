@@ -19,8 +19,9 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// An Upgrade must run in a process that controls nginx. This file passes the request to that process: from the daemon to the proxy's unit
-// in external mode, and from `headgate proxy upgrade` to the daemon in managed mode.
+// An Upgrade switches to an updated nginx, and must run in the process that controls nginx. This file passes the request there:
+//   - In external mode, nginx has its own systemd unit, so the daemon asks that unit.
+//   - In managed mode, nginx is a child of the daemon, so `headgate proxy upgrade` asks the daemon.
 
 func managedUpgrade(h *component.Host) Upgrade {
 	return Upgrade{Config: h.Config, Proxy: h.ProxyProcess(), Control: h.Proxy}
@@ -33,7 +34,7 @@ func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	}
 	failures := failureFileOf(h.Paths)
 	failures.clear()
-	// The unit's command would fail on a missing module too, but could give the reason only in its journal.
+	// Check for missing nginx modules here. The unit would notice them too, but could report the reason only in its journal.
 	if _, err := nginxproc.Detect(ctx, assemble.Search(h.Config)); err != nil {
 		return err
 	}
@@ -45,7 +46,8 @@ func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	return err
 }
 
-// askUnit leaves a request for `headgate proxy reload`, and reloads the unit. That is all that systemd lets the daemon do.
+// askUnit creates a request file and reloads the unit, whose reload command (`headgate proxy reload`) then runs the Upgrade. The
+// detour is needed because the daemon is only permitted to reload the unit.
 func askUnit(ctx context.Context, paths assemble.Paths) error {
 	if err := statefile.Write(requestFile(paths), nil, 0o640); err != nil {
 		return err

@@ -12,14 +12,14 @@ import (
 // RestartWarning accompanies every report of a failed update.
 const RestartWarning = "a restart of the proxy or a reboot would start the new nginx, so fix or downgrade the packages first"
 
-// reason says why an update is not in effect yet. It is the label of the metric.
+// reason says why nginx still runs old code after its packages were updated. It is the label of the metric.
 type reason string
 
 const (
-	reasonInstalling reason = "installing"
-	reasonGroup      reason = "group"
-	reasonSwitching  reason = "switching"
-	reasonDisabled   reason = "disabled"
+	reasonInstalling reason = "installing" // the package manager is still running
+	reasonGroup      reason = "group"      // waiting for another gateway host, because hosts upgrade one at a time
+	reasonSwitching  reason = "switching"  // the new nginx is starting, or the next attempt is scheduled
+	reasonDisabled   reason = "disabled"   // the setting proxy.autoUpgrade is off
 	reasonFailed     reason = "failed"
 )
 

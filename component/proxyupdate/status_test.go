@@ -11,6 +11,8 @@ import (
 	"headgate/api/admin"
 )
 
+// `headgate status` cuts long messages. When an updated nginx fails its trial run with a very long log line, the shortened message
+// must still contain the actual cause, and the warning not to restart the proxy.
 func TestShortenedStatusLineShowsWhyAnUpdateHasFailed(t *testing.T) {
 	const (
 		folder  = "/usr/local/openresty/lualib/resty/core/"

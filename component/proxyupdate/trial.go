@@ -33,10 +33,11 @@ type Trial struct {
 	As *account.Account
 }
 
-// Lacking has the features that a worker has turned off, such as "overload", each with an explanation. They are the groups of
-// lua/headgate/ffi/layout.lua.
+// Lacking maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off if the
+// internal structures of this nginx do not match lua/headgate/ffi/layout.lua.
 type Lacking map[string]string
 
+// lackingFeatures collects the workers' errors of the form "nginx/<feature>: <explanation>".
 func lackingFeatures(state luapush.State) Lacking {
 	lacking := Lacking{}
 	for _, worker := range state.Workers {

@@ -27,8 +27,9 @@ const (
 	maxJitter = time.Second
 )
 
-// turns keeps the hosts of a group from switching at the same moment. A host first claims the turn, and then asks the others whether they
-// have claimed it too. If two hosts claim it at once, at least one of them sees the other's claim and withdraws.
+// turns keeps the gateway hosts of a group from switching to an updated nginx at the same moment. A host first claims the turn, and
+// then asks the others whether they have claimed it too. If two hosts claim it at once, at least one sees the other's claim and
+// withdraws.
 type turns struct {
 	channel      group.Channel
 	claimedUntil atomic.Pointer[time.Time]
@@ -83,10 +84,11 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 
 func (t *turns) release() { t.claimedUntil.Store(new(time.Now().Add(settleTime))) }
 
-// stopWaiting resets the time for which silent hosts have been waited for.
+// stopWaiting resets the timer for maxSilence.
 func (t *turns) stopWaiting() { t.silentSince = time.Time{} }
 
-// round is the result of asking some hosts. claim and silence each describe one such host, and are "" if there is none.
+// pollResult is the result of asking other hosts for their claims. claim is a message about a host that has the turn, and silence is a
+// message about a host that did not respond. Each is "" if there is no such host.
 type round struct {
 	responsive     []string
 	claim, silence string
@@ -98,7 +100,7 @@ func (t *turns) ask(ctx context.Context, hosts []string) round {
 	var r round
 	for _, result := range group.CallHosts(ctx, hosts, group.NewCall[turnResponse](t.channel, struct{}{})) {
 		switch {
-		case result.Unsupported(): // such a host takes no turns
+		case result.Unsupported(): // the host's release is too old to take part
 		case result.Err != nil:
 			r.silence = result.Host + " does not respond"
 		case result.Response.Claimed:

@@ -19,7 +19,8 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Upgrade replaces the running nginx with the one on disk, if that one passes a trial. It needs a process that may signal nginx.
+// Upgrade replaces the running nginx with the updated nginx on disk. It first runs a trial, which starts a temporary instance of the
+// new nginx and sends it requests. The calling process must be allowed to signal nginx.
 type Upgrade struct {
 	Config  config.Config
 	Proxy   *nginxproc.Proxy
@@ -31,7 +32,7 @@ type Upgrade struct {
 // Result describes an upgrade that has succeeded.
 type Result struct {
 	MasterPID int `json:"masterPid"`
-	// Overridden is the objection of the trial that Force has overridden, or "".
+	// Overridden is the error of the trial if Force has ignored it, and otherwise "".
 	Overridden string `json:"overridden,omitempty"`
 }
 
@@ -51,7 +52,7 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	}
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	running, _ := u.Control.State(asking) // a proxy that does not respond is assumed to lack nothing
+	running, _ := u.Control.State(asking) // if the running proxy does not respond, assume that it has all features
 
 	var result Result
 	err = u.tryNewProxy(ctx, paths, running)
@@ -80,8 +81,8 @@ type RejectedError struct{ Cause error }
 func (e *RejectedError) Error() string { return e.Cause.Error() }
 func (e *RejectedError) Unwrap() error { return e.Cause }
 
-// rejection describes a failed upgrade. If Force has overridden an objection of the trial, the message starts with that objection,
-// because the switch itself often reports only a timeout.
+// rejection describes a failed upgrade. If Force has ignored an error of the trial, the message starts with that error, because the
+// switch itself often reports only a timeout.
 func rejection(cause error, overridden string) *RejectedError {
 	if overridden != "" {
 		cause = fmt.Errorf("%s; the forced switch has failed too: %w", overridden, cause)

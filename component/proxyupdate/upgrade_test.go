@@ -10,8 +10,10 @@ import (
 	"headgate/sync/assemble"
 )
 
+// An upgrade of nginx is refused if it would lose a feature. That is only the case if the old nginx has the feature, the new nginx
+// lacks it, and the configuration uses it. Overload protection and unknown features always count as used.
 func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
-	// render returns a real nginx.conf, so that this test fails if the words that losses looks for change.
+	// render returns a real nginx.conf that uses the given feature, so that the test fails if the markers that lostFeatures looks for change.
 	render := func(inUse string) []byte {
 		c := config.Default()
 		listener := model.Listener{Scheme: model.HTTP, Address: netip.MustParseAddrPort("127.0.0.1:80"), HTTP2: inUse == "h2c"}

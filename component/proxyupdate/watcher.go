@@ -15,21 +15,21 @@ const (
 	lastRetry  = 30 * time.Minute
 )
 
-// watcher decides when the proxy is upgraded. Only one goroutine calls check.
+// watcher decides when to switch to a new nginx after its files have been updated on disk. Only one goroutine calls check.
 type watcher struct {
-	compare    func(context.Context) (comparison, error)
+	compare    func(context.Context) (comparison, error) // finds the files that differ from what nginx has loaded
 	enabled    func() bool
-	installing func() bool
+	installing func() bool // reports whether a package manager is running
 	upgrade    func(context.Context) error
-	turns      *turns
+	turns      *turns // lets only one gateway host switch at a time
 	failures   failureFile
 	log        *slog.Logger
 	status     status
 
-	diskStamp   string
+	diskStamp   string // the state of the files at the last check
 	retryPause  time.Duration
 	nextAttempt time.Time
-	// lastFailure is that of the daemon's own last attempt. It is reported even if a full disk keeps it out of the failureFile.
+	// lastFailure is the result of the daemon's last failed attempt. It is kept in memory, in case a full disk prevents writing failures.
 	lastFailure failure
 }
 
@@ -37,7 +37,7 @@ type watcher struct {
 func (w *watcher) check(ctx context.Context) {
 	found, err := w.compare(ctx)
 	if err != nil {
-		w.log.Debug("cannot ask the proxy for its files", "err", err) // ProxyUnreachable reports a proxy that stays silent
+		w.log.Debug("cannot ask the proxy for its files", "err", err) // an unresponsive proxy is reported elsewhere
 		return
 	}
 	stillChanging := found.diskStamp != w.diskStamp

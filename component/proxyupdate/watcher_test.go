@@ -20,7 +20,10 @@ import (
 	"headgate/internal/health"
 )
 
-// fakeGroup delivers questions to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.
+// These tests check when the watcher switches to an updated nginx. It must wait for the package manager, retry after a failure, and take
+// turns with the other gateway hosts of its group.
+
+// fakeGroup delivers requests to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.
 type fakeGroup struct {
 	others   []string
 	handlers map[string]http.Handler
@@ -30,7 +33,7 @@ type fakeGroup struct {
 func (g *fakeGroup) Members(context.Context) ([]string, error) { return g.others, g.err }
 
 func (g *fakeGroup) Ask(ctx context.Context, host string, question []byte) ([]byte, error) {
-	<-time.After(300 * time.Millisecond) // a slow network makes claims overlap
+	<-time.After(300 * time.Millisecond) // a slow network makes hosts compete for the same turn
 	switch host {
 	case "old":
 		return nil, gossip.ErrOlderRelease
@@ -78,7 +81,7 @@ func (h *fakeHost) runFor(t *testing.T, duration time.Duration) {
 	}
 }
 
-// expect checks the number of attempts and the condition. An empty code means that there must be no condition.
+// expect checks the number of attempted switches, and the code and message of the health condition. An empty code means no condition.
 func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, words string) {
 	t.Helper()
 	got := append(h.status.conditions(), health.Condition{})[0]
@@ -150,7 +153,7 @@ func TestHostsTakeTurns(t *testing.T) {
 
 func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 	for _, c := range []struct {
-		name, reason string
+		name, reason string // reason is part of the status while the host waits; "" if it must not wait
 		group        fakeGroup
 	}{
 		{"release 0.4", "", fakeGroup{others: []string{"old"}}},

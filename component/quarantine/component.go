@@ -1,9 +1,10 @@
-// Package quarantine keeps requests away from pod addresses that may have a new owner. A host that cannot read its cluster serves the
-// last known endpoints. If the cluster was rebuilt meanwhile, its new pods get the same addresses, and the requests for the shop could
-// reach the payroll application.
+// Package quarantine keeps requests away from pod addresses that may have been reused. A gateway host that cannot read its cluster
+// serves the last known endpoints. If the cluster was rebuilt meanwhile, its new pods get the same addresses, so requests for a shop
+// could reach a payroll application.
 //
-// The sign of a rebuild is an API server with an unknown CA. An endpoint that has then accepted no connection for 30 seconds is removed
-// until a listing or `headgate accept` confirms it. See docs/operations/cluster-events.md.
+// The sign of a rebuild is an API server with an unknown CA. In that case, an endpoint that has accepted no connection for 30 seconds
+// is quarantined. It gets no traffic until the cluster can be read again, or the administrator runs `headgate accept`. See
+// docs/operations/cluster-events.md.
 package quarantine
 
 import (
@@ -31,14 +32,15 @@ import (
 // Cluster is the connection to one cluster.
 type Cluster struct {
 	Watch     *kubewatch.Source
-	LossGuard *lossguard.Guard
+	LossGuard *lossguard.Guard // holds back a listing in which suspiciously many objects have vanished
 }
 
 // Daemon is what the component needs besides the component.Host.
 type Daemon struct {
-	// Clusters returns all clusters by name, with the home under "". home is its real name, or "" if there is only one cluster.
+	// Clusters returns all clusters by name. The home cluster, which defines the routes, has the key "". The result home is its real
+	// name, or "" if there is only one cluster.
 	Clusters func() (all map[string]Cluster, home string)
-	// StoredUpstreams reads the state log.
+	// StoredUpstreams returns the upstreams that the proxy still serves from before the daemon's start.
 	StoredUpstreams func() ([]luastate.StoredUpstream, error)
 }
 
@@ -49,18 +51,18 @@ type Guard struct {
 	host   *component.Host
 	daemon Daemon
 	log    *slog.Logger
-	doubts chan struct{} // capacity 1: some cluster has a fault
+	doubts chan struct{} // starts a round of probes
 
-	// built is the result of the last build, with all its peers. It is nil before the first build.
+	// built is the last proxy configuration before quarantined endpoints were removed. It is nil before the first build.
 	built atomic.Pointer[compose.Result]
 	// inForce is the sorted list of the quarantined endpoints. It is never nil.
 	inForce atomic.Pointer[[]Endpoint]
-	// removed are those of them that the last build would have served. It is nil before the first build.
+	// removed lists the quarantined endpoints that the last build would have used. It is nil before the first build.
 	removed atomic.Pointer[[]Endpoint]
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	tracker *tracker
-	stored  []luastate.StoredUpstream // as they were before any removal; nil until they are needed
+	stored  []luastate.StoredUpstream // the cached result of Daemon.StoredUpstreams
 }
 
 // New returns a Guard without quarantined endpoints.
@@ -86,7 +88,7 @@ func (g *Guard) Component() component.Component {
 	return c
 }
 
-// Over implements layers.Layer. The layer changes no object, and only serves to start a sync run.
+// Over implements layers.Layer. It changes no object. The Guard is a layer only so that Notify can trigger a rebuild.
 func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
 
 // Conditions describes the quarantined endpoints.
@@ -120,7 +122,7 @@ func (g *Guard) load(context.Context) error {
 	return nil
 }
 
-// followClusters applies the rules once a second, and keeps the file up to date.
+// followClusters updates the quarantine once a second, and saves each change to disk.
 func (g *Guard) followClusters(ctx context.Context) error {
 	var saved *[]Endpoint
 	var lastError error
@@ -150,6 +152,8 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
+// applyRules updates the quarantine from the probe results. If a withheld listing shows that an address now belongs to another
+// Service, that endpoint is quarantined at once.
 func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
 	var reassigned []Endpoint
 	for _, state := range unconfirmed {
@@ -167,7 +171,7 @@ func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
 	g.publish()
 }
 
-// publish is called with g.mu held.
+// publish makes the tracker's list effective, and triggers a rebuild if it has changed. The caller holds g.mu.
 func (g *Guard) publish() {
 	list := g.tracker.list()
 	if slices.Equal(list, *g.inForce.Load()) {
@@ -182,7 +186,8 @@ func (g *Guard) publish() {
 	}
 }
 
-// unconfirmedClusters returns the clusters whose current listing is not served as it is, and starts the probes if one has a fault.
+// unconfirmedClusters returns the clusters whose served endpoints may be outdated, because the cluster cannot be read or its loss
+// guard distrusts the latest listing. It also starts the probes for them.
 func (g *Guard) unconfirmedClusters() map[string]clusterState {
 	unconfirmed := map[string]clusterState{}
 	clusters, _ := g.daemon.Clusters()

@@ -10,16 +10,17 @@ import (
 )
 
 const (
-	// probePause lies between two rounds. The timeout leaves room for one retransmitted SYN.
+	// probePause is the pause between two rounds of probes. probeTimeout leaves room for one retransmitted SYN.
 	probePause   = 4 * time.Second
 	probeTimeout = 1500 * time.Millisecond
-	// These two bound the load on a large site.
+	// These two constants limit the load if there are many endpoints.
 	probeSpacing      = time.Millisecond
 	maxParallelProbes = 512
 )
 
-// probeWhileUnconfirmed already probes during an ordinary outage, because the old pods of a rebuilt cluster go silent long before its
-// new API server starts.
+// probeWhileUnconfirmed opens TCP connections to the last known endpoints of clusters that cannot be read. If such a cluster turns out
+// to have been rebuilt, endpoints that were down for a while are quarantined, because other pods may have got their addresses. The
+// probes start during any outage, because the old pods disappear long before the new API server reveals the rebuild.
 func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 	for {
 		select {

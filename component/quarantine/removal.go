@@ -8,7 +8,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// served returns the upstreams of the last build, or those of the state log before the first build.
+// This file removes quarantined endpoints from the proxy's configuration. An endpoint is quarantined if its cluster may have been rebuilt,
+// so that its address may now belong to an unrelated pod. In the configuration, the endpoints of an upstream are called peers.
+
+// served returns the upstreams of the last build. Before the first build, it returns the stored upstreams that the proxy still serves.
 func (g *Guard) served() servedView {
 	var view servedView
 	_, view.home = g.daemon.Clusters()
@@ -24,7 +27,7 @@ func (g *Guard) served() servedView {
 	}
 	view.objects = g.host.Loop().Objects
 	if view.objects == nil {
-		view.objects = g.host.NewestObjects() // it has the applied Services even without a cluster
+		view.objects = g.host.NewestObjects() // even without a cluster, this has the Services from `headgate apply`
 	}
 	return view.withoutUnaffected()
 }
@@ -41,7 +44,7 @@ func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 	return g.stored
 }
 
-// removeFromBuild takes the quarantined peers out of a model. nginx, the kernel and the stream process all get their peers from it.
+// removeFromBuild returns the build result without the quarantined peers. That covers HTTP, TCP and UDP traffic alike.
 func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	if g.built.Swap(r) == nil {
 		g.mu.Lock()
@@ -68,10 +71,11 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	return &next
 }
 
-// CorrectStored does the work of removeFromBuild for a daemon that serves the state from before its start. It returns the upstreams
-// for nginx by their pointers, and the addresses that TCP and UDP services must not use. Both are nil if nothing was ever quarantined.
+// CorrectStored does the work of removeFromBuild for a daemon that cannot build yet, so that the proxy serves its stored state. It
+// returns replacement upstreams for nginx, keyed by their names in the proxy, and the addresses that TCP and UDP services must not
+// use. Both are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
-	const initialVersion = 1
+	const initialVersion = 1 // the version increases with each change of the quarantine
 	if g.Version() == initialVersion {
 		return nil, nil
 	}

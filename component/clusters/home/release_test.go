@@ -7,10 +7,14 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// During a rolling upgrade, gateway hosts with different releases talk to each other. So the messages recorded from release 0.4 must
+// still decode.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, "testdata/0.4/"+string(topic)+".txt")
 }
 
+// The state files of release 0.4 must still be readable. home.json is a copy of the objects in the home, the Kubernetes cluster that
+// defines the routes. handover.json holds the addresses and keys that these objects have inherited from a previous home.
 func TestFilesOfRelease04(t *testing.T) {
 	const folder = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/"
 	samples.Decode[handover](t, samples.File(t, folder+"handover.json"))
@@ -26,12 +30,14 @@ func TestFilesOfRelease04(t *testing.T) {
 	}
 }
 
-// A host may be upgraded while its home cluster is down. It must then still be able to send the traffic to the standby cluster.
+// A host may be upgraded while its home cluster is down. It must then accept the copy that the old release has saved, so that it can
+// still send traffic to the standby cluster.
 func TestTheCopyOfRelease04IsServed(t *testing.T) {
 	stored, err := readStoredHome("../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/home.json")
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A copy is only valid for its scope, which consists of the format, the namespaces, the optional features and the ConfigMaps.
 	const kinds = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
 	listed := func(string) bool { return true }
 	if err := stored.check(copyFormat+"[]"+kinds, stored.Rules, listed); err != nil {

@@ -12,6 +12,9 @@ import (
 	"time"
 )
 
+// site holds the Kubernetes manifests that the tests of this package apply to two clusters. They cover the things that could get lost
+// when the gateway's routes move between clusters: sticky sessions, a certificate, a password, a Gateway's address, and two Ingresses
+// (shop and rival) that compete for one path.
 const site = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -66,6 +69,7 @@ metadata: {name: blog}
 spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{sessionPersistence: {}, backendRefs: [{name: web, port: 80}]}]}
 `
 
+// serviceTemplate is a Service with one endpoint. Its arguments are the name, and further fields of the spec.
 const serviceTemplate = `---
 apiVersion: v1
 kind: Service
