@@ -16,17 +16,19 @@ import (
 const (
 	// idleTimeout is how long an unused connection stays open. After that, an idle group has no connections.
 	idleTimeout = time.Minute
-	// maxIdleConnections covers the topics that usually talk to one host at the same time.
+	// maxIdleConnections is enough for all topics (features) that usually send requests to one host at the same time.
 	maxIdleConnections = 8
 )
 
-// channelClient sends requests to one host with one key, and keeps its connections open. It is safe for concurrent use.
+// channelClient sends HTTP requests to one other edge host over mutual TLS, with one gossip key. It keeps its connections open, and is
+// safe for concurrent use.
 type channelClient struct {
 	caller    Caller
 	transport *http.Transport
 }
 
-// newChannelClient opens no connection yet. Unless host is "", the client sends nothing to a host with another name.
+// newChannelClient returns a client that connects on its first request.
+// If host is not empty, the client refuses to talk to a server that has a different name.
 func newChannelClient(caller Caller, address, host string) *channelClient {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := caller.dialChannel(ctx, address)
@@ -50,7 +52,8 @@ func newChannelClient(caller Caller, address, host string) *channelClient {
 // close closes the idle connections, and the others when their requests have finished.
 func (c *channelClient) close() { c.transport.CloseIdleConnections() }
 
-// exchange sends one request. If the host refuses our key or group, the error is nil and the greeting's verdict says why.
+// exchange sends one request. It returns the server's identity (its greeting) and its response.
+// If the server has another key or group, the error is nil, and the greeting's Verdict gives the reason.
 func (c *channelClient) exchange(ctx context.Context, r request) (greeting, answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
@@ -59,7 +62,7 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, answ
 		return refused.greeting, answer{}, nil
 	}
 	if err != nil {
-		c.close() // a firewall that has forgotten this connection has probably forgotten the others, too
+		c.close() // if a firewall has dropped this connection, the idle ones are probably dead too
 		return greeting{}, answer{}, err
 	}
 	defer response.Body.Close()
@@ -69,7 +72,8 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, answ
 	return them, a, err
 }
 
-// post uses POST, which net/http never repeats once it was sent. A repeated message could count requests twice in a rate limit.
+// post sends the request with the method POST, which net/http never retries once it was sent.
+// A duplicated message could count requests twice in a rate limit.
 func (c *channelClient) post(ctx context.Context, r request) (*http.Response, error) {
 	path := topicPath + string(r.Op)
 	body := r.Payload

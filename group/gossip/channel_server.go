@@ -13,8 +13,10 @@ import (
 	"time"
 )
 
-// channelServer serves the requests of other hosts. It is also the net.Listener of its own HTTP server: memberlist owns the port, and the
-// transport passes TLS connections to handshake.
+// channelServer serves the HTTP requests of other edge hosts, which arrive over mutual TLS on the gossip port.
+//
+// That port is shared with memberlist, so the server cannot listen on it. Instead, the transport passes each TLS connection to
+// handshake, and channelServer acts as the net.Listener that hands authenticated connections to its own http.Server.
 type channelServer struct {
 	gossip        *Gossip
 	server        *http.Server
@@ -33,7 +35,7 @@ func startChannelServer(g *Gossip) *channelServer {
 		Handler:        s.requireValidKey(http.MaxBytesHandler(mux, MaxQueryBytes)),
 		ReadTimeout:    controlTimeout,
 		WriteTimeout:   controlTimeout,
-		IdleTimeout:    2 * idleTimeout, // the client closes first, so no request meets a closing connection
+		IdleTimeout:    2 * idleTimeout, // so that the client closes first, and never uses a closing connection
 		MaxHeaderBytes: 4 << 10,
 		ErrorLog:       slog.NewLogLogger(g.cfg.Log.Handler(), slog.LevelWarn),
 		ConnState:      s.countConnection,

@@ -10,26 +10,29 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// If two hosts have one name, the younger process refuses to serve. memberlist alone would treat both as members.
+// This file handles name clashes, in which two edge hosts are configured with the same name. memberlist does not resolve them, so the
+// two processes contact each other, and the younger one refuses to serve.
 
 const (
-	// clashTies is the difference in age below which the instance number decides, because the two ages are read at different times.
+	// clashTieWindow is the age difference below which the random instance number decides instead.
+	// Smaller differences are unreliable, because the two ages are measured at different moments.
 	clashTies = time.Second
-	// clashYoung is the age until which a host that sees its name taken refuses to serve even before it has asked the other one.
+	// newProcessAge is the age up to which a process refuses to serve as soon as it sees its name elsewhere, even before it has contacted
+	// the other process.
 	clashYoung = 30 * time.Second
-	// clashTries is how many unanswered questions in a row mean that the other one is gone.
+	// maxClashPollFailures is the number of consecutive failed polls after which the other process counts as gone.
 	clashTries = 3
 )
 
-// clash is what is known of another process with our name.
+// clash is the state of a name clash with another process. The zero value means that there is none.
 type clash struct {
-	address string // where it was seen; "": nowhere
-	asked   int    // unanswered questions
-	refused bool   // we lost, or may lose
+	address string // the other process's address
+	asked   int
+	refused bool // this host refuses to serve, because it has lost or the result is still open
 	message string
 }
 
-// namesake is what another process with our name reports about itself.
+// clashParty describes one of the two processes that have the same name.
 type namesake struct {
 	address  string
 	instance uint64
@@ -37,7 +40,7 @@ type namesake struct {
 	refused  bool
 }
 
-// Clash says why this host must not serve: an older process bears its name. "" while none is known.
+// Clash returns a message if this host must not serve because an older process has its name. Otherwise it returns "".
 func (g *Gossip) Clash() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -49,7 +52,8 @@ func (g *Gossip) Clash() string {
 
 func (g *Gossip) refused() bool { return g.Clash() != "" }
 
-// suspectClash notes that memberlist saw our name at another address, which may be an earlier one of ours. It does not block.
+// suspectClash is called when memberlist sees our name at another address. That may just be an earlier address of this host, so
+// watchClash checks it. suspectClash does not block.
 func (g *Gossip) suspectClash(at netip.AddrPort) {
 	g.mu.Lock()
 	if g.clash.address == "" {
@@ -85,8 +89,9 @@ func (g *Gossip) decideClash(r namesake) {
 	wakeup.Send(g.changed)
 }
 
-// loses gives opposite answers on the two sides. A process that has refused keeps refusing while the other serves, which also settles a tie
-// that the two judged differently.
+// losesClash reports whether our process must give way. The other process computes the opposite result.
+// A process that already refuses to serve keeps doing so while the other serves. That also settles a near tie that the two judged
+// differently.
 func loses(ours, theirs namesake) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
@@ -118,6 +123,8 @@ func (g *Gossip) watchClash(ctx context.Context) {
 	}
 }
 
+// pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
+// It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) askRival(ctx context.Context, at string) {
 	who, a, err := g.introduce(ctx, at)
 	switch {

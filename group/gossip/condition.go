@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// Kind says what is wrong between this host and a peer.
+// Kind is the type of a fault in the gossip between this edge host and another one, the peer.
 type Kind string
 
 // The kinds of conditions.
 const (
-	// Unreachable: no connection to a configured peer.
+	// Unreachable means that this host cannot connect to a configured peer.
 	Unreachable Kind = "Unreachable"
-	// Unresolved: the name of a configured peer has no address.
+	// Unresolved means that the DNS name of a configured peer has no address.
 	Unresolved Kind = "Unresolved"
-	// WrongKey: the peer has another secret.
+	// WrongKey means that the peer has a different secret.
 	WrongKey Kind = "WrongKey"
-	// RetiredKey: one side was away during a key rotation, and the key that it has is accepted no more.
+	// RetiredKey means that one of the two hosts missed a key rotation, and its key is no longer accepted.
 	RetiredKey Kind = "RetiredKey"
-	// BehindKey: the peer has a key that is still accepted, and has yet to fetch the one in use.
+	// BehindKey means that the peer uses an old key that is still accepted, and has not fetched the new key yet.
 	BehindKey Kind = "BehindKey"
-	// OtherCluster: the peer belongs to a cluster of another name.
+	// OtherCluster means that the peer belongs to a group of edge hosts with a different name.
 	OtherCluster Kind = "OtherCluster"
-	// NameClash: two hosts have one name.
+	// NameClash means that two hosts have the same name.
 	NameClash Kind = "NameClash"
-	// UDPBlocked: the peer answers by TCP but not by UDP.
+	// UDPBlocked means that the peer responds over TCP, but not over UDP.
 	UDPBlocked Kind = "UDPBlocked"
-	// JoinFailed: the peer was reached, and memberlist could not join it.
+	// JoinFailed means that the peer is reachable, but joining it failed.
 	JoinFailed Kind = "JoinFailed"
 )
 
 // Condition is a current fault.
 type Condition struct {
 	Kind Kind `json:"kind"`
-	// Peer is the address, the configured name (Unresolved) or the host (UDPBlocked).
+	// Peer is normally an address. For Unresolved it is the configured DNS name, and for UDPBlocked the peer's host name.
 	Peer    string    `json:"peer"`
 	Message string    `json:"message"`
 	Since   time.Time `json:"since"`
@@ -46,11 +46,11 @@ type Condition struct {
 }
 
 const (
-	// maxConditions bounds the memory that forged sources can fill.
+	// maxConditions limits the memory that packets with forged source addresses can use up.
 	maxConditions = 32
-	// conditionLog is the shortest time between two log lines about one condition whose message changes.
+	// conditionLogInterval is the minimum time between two log lines about a condition whose message keeps changing.
 	conditionLog = time.Minute
-	// conditionLife is how long a condition stays that nothing renews.
+	// conditionTTL is how long a condition remains after the fault was last seen.
 	conditionLife = time.Minute
 )
 
@@ -59,11 +59,11 @@ type conditionKey struct {
 	peer string
 }
 
-// conditions logs each condition when it begins and when it ends, and counts them.
+// conditionTracker holds the current conditions. It logs when each one begins and ends, and counts the occurrences by kind.
 type conditions struct {
 	log *slog.Logger
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	now    map[conditionKey]*kept
 	counts map[Kind]uint64
 }
@@ -77,6 +77,7 @@ func newConditions(log *slog.Logger) *conditions {
 	return &conditions{log: log, now: map[conditionKey]*kept{}, counts: map[Kind]uint64{}}
 }
 
+// record reports one occurrence of a fault. It starts the condition, or renews it.
 func (c *conditions) note(k Kind, peer, message string) {
 	now := time.Now()
 	c.mu.Lock()
@@ -86,7 +87,7 @@ func (c *conditions) note(k Kind, peer, message string) {
 	known := c.now[key]
 	if known == nil {
 		if len(c.now) >= maxConditions {
-			return // counted
+			return // the occurrence is counted, but not stored
 		}
 		known = &kept{Condition: Condition{Kind: k, Peer: peer, Since: now}}
 		c.now[key] = known
@@ -100,7 +101,7 @@ func (c *conditions) note(k Kind, peer, message string) {
 	known.Count++
 }
 
-// clear ends the conditions of these kinds of a peer.
+// clear ends a peer's conditions of the given kinds.
 func (c *conditions) clear(peer string, kinds ...Kind) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,7 +110,7 @@ func (c *conditions) clear(peer string, kinds ...Kind) {
 	}
 }
 
-// expire ends those that nothing renewed.
+// expire ends the conditions that have not occurred for conditionTTL.
 func (c *conditions) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +135,7 @@ func (c *conditions) list() []Condition {
 	now := time.Now()
 	for _, known := range c.now {
 		told := known.Condition
-		// Convert to the current wall clock, which may have been set since.
+		// Recompute the times from the monotonic clock, so that they stay correct if the wall clock was set in the meantime.
 		told.Since, told.Last = now.Add(told.Since.Sub(now)), now.Add(told.Last.Sub(now))
 		list = append(list, told)
 	}

@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// This file has the control requests, with which hosts introduce themselves and rotate keys. They are the same on the TLS channel
-// (channel.go) and in the legacy protocol (legacy.go).
+// This file has the control requests, with which edge hosts introduce themselves (a "hello") and rotate their shared secret.
+// The requests are the same over TLS (channel.go) and in the protocol of older releases (legacy.go).
 const (
 	controlTimeout = 3 * time.Second
 	maxName        = 63
 )
 
-// greeting identifies a host. It is only a claim until the host has proven that it knows the secret.
+// greeting is the identity that a host presents. It cannot be trusted until the host has proven that it knows the secret.
 type greeting struct {
-	Cluster string `json:"cluster"`
+	Cluster string `json:"cluster"` // the name of the group of edge hosts
 	Host    string `json:"host"`
 	KeyID   string `json:"key"` // the key that the sender uses
-	// Retired is when the client's key was retired, RFC 3339; from a server that knows it.
+	// Retired is set by a server that knows that the client's key was retired. It is the time of that, in RFC 3339 format.
 	Retired string `json:"retired,omitempty"`
-	// Verdict is the server's.
+	// Verdict is set by the server, and says whether it accepts the client.
 	Verdict verdict `json:"verdict,omitempty"`
 }
 
@@ -36,22 +36,25 @@ const (
 	retiredKeyed verdict = "retiredKey"
 )
 
-// operation is one of these, or a Topic.
+// operation is the type of a request: one of the control operations below, or a Topic.
 type operation string
 
 const (
 	opHello  operation = "hello"
-	opAdd    operation = "add"    // accept the secret, too
-	opUse    operation = "use"    // use the accepted secret of that ID
-	opRetire operation = "retire" // accept nothing but the secret of that ID, which must be in use
-	opForget operation = "forget" // no longer accept the secret of that ID, which must not be in use
+	opAdd    operation = "add"    // also accept request.Secret
+	opUse    operation = "use"    // start using the already accepted secret request.ID
+	opRetire operation = "retire" // accept only the secret request.ID, which must be in use
+	opForget operation = "forget" // stop accepting the secret request.ID, which must not be in use
 )
 
 func (op operation) isControl() bool {
 	return slices.Contains([]operation{opHello, opAdd, opUse, opRetire, opForget}, op)
 }
 
-// request and answer can contain secrets. Never log them.
+// request is a message to another host. Requests and responses can contain secrets, so never log them.
+//
+// Instance, AgeMs, Refused and Address describe the sending process. They decide which host gives way if two have the same name.
+// Turn is the version of the sender's keyring.
 type request struct {
 	Op       operation `json:"op"`
 	Secret   string    `json:"secret,omitempty"`
@@ -64,13 +67,14 @@ type request struct {
 	Payload  []byte    `json:"payload,omitempty"`
 }
 
+// peerResponse is the response to a request. Instance, AgeMs, Refused and Turn describe the responding process.
 type answer struct {
 	Error    string `json:"error,omitempty"`
 	Instance uint64 `json:"instance"`
 	AgeMs    int64  `json:"ageMs"`
 	Refused  bool   `json:"refused,omitempty"`
 	Turn     uint64 `json:"turn"`
-	// Secrets are the valid ones, where the server's keyring is newer.
+	// Secrets has the currently valid secrets. It is set only in response to a hello from a host with an older keyring.
 	Secrets []string `json:"secrets,omitempty"`
 	Payload []byte   `json:"payload,omitempty"`
 }
@@ -89,7 +93,7 @@ func (g greeting) check() error {
 	return nil
 }
 
-// prepare returns this host's current identity, and the request with the fields that describe the sender.
+// prepareRequest fills in the fields of r that describe this process. It also returns the identity with which to send r.
 func (g *Gossip) prepare(r request) (Caller, request) {
 	ring := g.ring.Load()
 	r.Instance = g.instance

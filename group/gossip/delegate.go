@@ -11,14 +11,16 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// delegate is what memberlist calls, often under its own lock: everything is copied, and nothing blocks.
+// delegate receives the callbacks of hashicorp/memberlist. memberlist often holds its own lock during a callback, so the methods must
+// not block, and must copy any data that they keep.
 type delegate struct{ g *Gossip }
 
-// Metadata on the wire: a version, the instance, what SetMeta got, and supportsTLS.
+// A node's metadata consists of metaVersion (1 byte), the process's random instance number (8 bytes), the bytes given to SetMeta, and
+// the suffix supportsTLS.
 const (
 	metaVersion = 1
 	metaHead    = 1 + 8
-	// supportsTLS is missing in release 0.3 and older. Those read the metadata as words, and skip the words that they do not know.
+	// supportsTLS is not sent by release 0.3 and older. Those releases split the metadata into words, and ignore unknown words.
 	supportsTLS = " tls"
 )
 
@@ -30,7 +32,7 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	return b[:min(len(b), limit)]
 }
 
-// parseMeta gives what SetMeta got on that host; nil for what is not one of ours.
+// parseMeta returns the bytes that the other host passed to SetMeta. It returns nil if the metadata has an unknown format.
 func parseMeta(b []byte) []byte {
 	if len(b) < metaHead || b[0] != metaVersion {
 		return nil
@@ -47,7 +49,7 @@ func processOf(n *memberlist.Node) process {
 	return p
 }
 
-// NotifyMsg implements memberlist.Delegate: there are no such messages.
+// NotifyMsg implements memberlist.Delegate. headgate sends no user messages through memberlist.
 func (*delegate) NotifyMsg([]byte) {}
 
 // GetBroadcasts implements memberlist.Delegate.
@@ -119,7 +121,7 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 // AckPayload implements memberlist.PingDelegate.
 func (*delegate) AckPayload() []byte { return nil }
 
-// NotifyPingComplete implements memberlist.PingDelegate: only answers by UDP come here.
+// NotifyPingComplete implements memberlist.PingDelegate. memberlist calls it only for replies over UDP, so UDP is known to work.
 func (d *delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	d.g.conditions.clear(n.Name, UDPBlocked)
 }

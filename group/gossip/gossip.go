@@ -1,8 +1,8 @@
-// Package gossip keeps the list of the hosts that share VIPs, using memberlist. Traffic is encrypted with a key that is derived from one
-// secret and bound to the group's name. It keeps rejoining the configured hosts, rotates keys without a gap, and reports each host that it
-// cannot talk to, with the reason.
+// Package gossip maintains the list of edge hosts in a group, using hashicorp/memberlist. The hosts of a group share virtual IP
+// addresses. Their traffic is encrypted with a key that is derived from a shared secret, and is bound to the group's name.
+// The package keeps rejoining the configured hosts, rotates the secret without an interruption, and reports why a host cannot be reached.
 //
-// The same port carries the channel between hosts: Query sends a request to a member over mutual TLS 1.3.
+// The same port also carries requests between hosts: Query sends a request to a member over mutual TLS 1.3.
 // Fast failure detection is in vip/heartbeat.
 package gossip
 
@@ -27,37 +27,38 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config of a Gossip. Cluster, Host and Bind must be given, and Secrets or Keyring.
+// Config holds the settings of a Gossip. Cluster, Host and Bind are required, and so is at least one of Secrets and Keyring.
 type Config struct {
-	// Cluster is the name that all hosts share: 1 to 63 letters, digits, '.', '-' and '_'.
+	// Cluster is the name of the group, which is the same on all hosts. It has 1 to 63 letters, digits, '.', '-' and '_'.
 	Cluster string
-	// Host is the name of this host, of the same letters; no other host may have it.
+	// Host is the unique name of this host, with the same syntax as Cluster.
 	Host string
-	// Bind is where to listen, TCP and UDP. An unspecified address (0.0.0.0, ::) listens on all, and the one that leads to
-	// the first peer is advertised to the others; with port 0 the kernel chooses (tests).
+	// Bind is the address to listen on, for TCP and UDP. With 0.0.0.0 or ::, the host advertises the local address from which it reaches
+	// the first peer. With port 0, which tests use, the kernel chooses the port.
 	Bind netip.AddrPort
-	// Advertise is the address that is advertised to the others where it is not Bind (NAT). Zero: Bind.
+	// Advertise is the address under which other hosts reach this host, for example behind NAT. It defaults to Bind.
 	Advertise netip.AddrPort
-	// Peers are the other hosts: addresses or DNS names, with or without a port (then Bind's). All addresses of a name
-	// count, and names are looked up again each time. This host's own may be among them.
+	// Peers lists the hosts to join, as IP addresses or DNS names. The port is optional, and defaults to the port of Bind.
+	// Names are resolved for each attempt, and all their addresses are used. The list may include this host.
 	Peers []string
-	// Secrets are those of the configuration, the first in use. See ReadSecretFile. Without any, Keyring is used as it is.
+	// Secrets are the configured secrets (see ReadSecretFile). The first is used for sending, and all are accepted.
+	// If there are none, the secrets in the Keyring file are used.
 	Secrets []Secret
-	// Keyring is the file that keeps the secrets after a rotation; its folder must exist. "": nothing is kept, and
-	// rotating is refused.
+	// Keyring is the path of the file that stores the secrets after a rotation. Its folder must exist.
+	// If it is empty, nothing is stored and rotations are refused.
 	Keyring string
-	// OnKeys is called with the valid secrets, the first in use, by New and at each change, before any other host
-	// uses a new one. It must not block. nil: nobody is notified.
+	// OnKeys, if not nil, receives the valid secrets, starting with the one in use. It is called by New and after each change, before any
+	// other host starts using a new secret. It must not block.
 	OnKeys func([]Secret)
-	// JoinInterval is the time between two attempts to join the peers that are missing: 100 ms to 10 min. 0: 5 s.
+	// JoinInterval is the time between attempts to join missing peers. It ranges from 100 ms to 10 min, and defaults to 5 s.
 	JoinInterval time.Duration
-	// MTU is the smallest on the way between hosts, in bytes: 1280 to 9216. 0: 1500. Lower it behind overlays.
+	// MTU is the path MTU between the hosts, in bytes. It ranges from 1280 to 9216, and defaults to 1500. Lower it on overlay networks.
 	MTU int
-	// Lookup resolves the names of peers. nil: the system's resolver.
+	// Lookup resolves the names of peers. It defaults to the system's resolver.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 	// Yield is called before each incoming TLS handshake, so that a process with real-time priority can limit its CPU use. It may be nil.
 	Yield func()
-	// Log takes what happens. nil: discarded.
+	// Log may be nil, which turns logging off.
 	Log *slog.Logger
 }
 
@@ -65,7 +66,7 @@ const (
 	defaultJoin = 5 * time.Second
 	defaultMTU  = 1500
 	headers     = 48   // IPv6 and UDP
-	packetMost  = 1400 // memberlist's own choice
+	packetMost  = 1400 // memberlist's default
 	lookupLimit = 2 * time.Second
 	leaveLimit  = 500 * time.Millisecond
 )
@@ -123,7 +124,7 @@ func validName(text string) bool {
 	return text != "" && len(text) <= maxName && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
 }
 
-// splitPeer reads "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port".
+// splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port". port is the default port.
 func splitPeer(text string, port uint16) (string, uint16, error) {
 	if at, err := netip.ParseAddrPort(text); err == nil && at.Port() != 0 {
 		return at.Addr().String(), at.Port(), nil
@@ -146,20 +147,20 @@ func splitPeer(text string, port uint16) (string, uint16, error) {
 	return host, port, nil
 }
 
-// Member is a host of the cluster, this one among them.
+// Member is a host of the group, possibly this host.
 type Member struct {
 	Name    string         `json:"name"`
 	Address netip.AddrPort `json:"address"`
-	// Meta is what the host set by SetMeta.
+	// Meta is the metadata that the host has published with SetMeta.
 	Meta []byte `json:"meta,omitempty"`
 	// LegacyProtocol is true for a host of release 0.3 or older. Messages to and from it have no forward secrecy.
 	LegacyProtocol bool `json:"legacyProtocol,omitempty"`
 }
 
-// KnowsPolicies is a word in the Meta of the hosts whose release enforces EdgePolicies.
+// KnowsPolicies is a word that a host includes in its Meta if its release enforces EdgePolicies.
 const KnowsPolicies = "policies"
 
-// Gossip is the membership. All methods may be called from any goroutine.
+// Gossip is this host's membership in the group. It is safe for concurrent use.
 type Gossip struct {
 	cfg        Config
 	instance   uint64 // a random number that tells two processes with one name apart
@@ -173,22 +174,22 @@ type Gossip struct {
 	channel    *channelServer
 	conditions *conditions
 
-	ringMu    sync.Mutex    // serialises changes of the ring
+	ringMu    sync.Mutex    // serializes changes of the keyring
 	rotating  sync.Mutex    // one rotation at a time
-	changed   chan struct{} // capacity 1: the newest is read
-	metaSet   chan struct{} // capacity 1: likewise
-	rivals    chan struct{} // capacity 1: likewise
-	joined    chan struct{} // closed after the first round
+	changed   chan struct{} // see Changed; this and the next two channels are wake-up signals with capacity 1
+	metaSet   chan struct{} // wakes publishMeta
+	rivals    chan struct{} // wakes watchClash when another process may have our name
+	joined    chan struct{} // closed after the first attempt to join all peers
 	closeOnce sync.Once
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	members map[string]Member
 	links   map[string]*link // one for each member
 	clash   clash
 }
 
-// New opens the port and starts answering, because memberlist cannot do one without the other. Run joins the peers and closes everything. If
-// Run is never called, call Close.
+// New opens the port and immediately starts responding to other hosts, because memberlist cannot separate the two steps.
+// Call Run to join the peers; it closes the Gossip when it returns. If you never call Run, call Close.
 func New(cfg Config) (*Gossip, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -215,6 +216,7 @@ func New(cfg Config) (*Gossip, error) {
 	return g, nil
 }
 
+// gossipLabel is the label with which memberlist's encryption key is derived from a secret.
 const gossipLabel = "gossip"
 
 func (g *Gossip) open() error {
@@ -234,7 +236,7 @@ func (g *Gossip) open() error {
 	}
 	conf := g.memberlistConfig(t)
 	conf.Logger = logger
-	g.address, err = g.advertised(context.Background(), t) //nolint:forbidigo // bounded, and New has none to pass on
+	g.address, err = g.advertised(context.Background(), t) //nolint:forbidigo // New has no context, and the call has a timeout
 	if err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
@@ -249,8 +251,8 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig tunes the defaults for 2 to 16 hosts in one data center. Lifeguard's timeouts would slow down failure detection between two
-// hosts, and a dead host's name must be free for its next address.
+// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center. Its adaptive (Lifeguard) timeouts are shortened, because
+// they would slow down failure detection between two hosts. A dead host's name is freed quickly, so it can return with a new address.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = g.cfg.Host
@@ -261,7 +263,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	conf.GossipInterval = conf.ProbeInterval // one wake-up for both; see spread
+	conf.GossipInterval = conf.ProbeInterval // Equal intervals save wake-ups of an idle process. spread speeds up urgent updates.
 	conf.SuspicionMult = 2                   // 3 would wait for confirmations that three hosts cannot give
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
@@ -274,7 +276,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	return conf
 }
 
-// advertised is the address to advertise.
+// advertisedAddress returns the address under which the other hosts can reach this host.
 func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, error) {
 	if g.cfg.Advertise.IsValid() {
 		return g.cfg.Advertise, nil
@@ -286,23 +288,25 @@ func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, 
 	for _, p := range g.cfg.Peers {
 		host, at, err := splitPeer(p, port)
 		if err != nil {
-			continue // checked before
+			continue // cannot happen, because the configuration was validated
 		}
-		conn, err := (&net.Dialer{Timeout: lookupLimit}).DialContext(ctx, "udp", net.JoinHostPort(host, strconv.Itoa(int(at)))) // sends nothing
+		// Connecting a UDP socket sends no packet, but reveals the source address of the route to the peer.
+		conn, err := (&net.Dialer{Timeout: lookupLimit}).DialContext(ctx, "udp", net.JoinHostPort(host, strconv.Itoa(int(at))))
 		if err != nil {
 			continue
 		}
-		ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() //nolint:forcetypeassert // of network udp
+		ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() //nolint:forcetypeassert // the network is udp
 		_ = conn.Close()                                                // nothing was sent
 		return netip.AddrPortFrom(ip, port), nil
 	}
 	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead", g.cfg.Bind)
 }
 
-// Address is what is advertised to the others.
+// Address returns the address that this host advertises.
 func (g *Gossip) Address() netip.AddrPort { return g.address }
 
-// Close stops the Gossip. The host leaves the group first, unless another process has its name, which that would remove.
+// Close announces that this host leaves the group, and stops the Gossip. If this host has lost a name clash, it skips the
+// announcement, which would remove the other process with that name from the group.
 func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
@@ -334,10 +338,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 // Joined is closed once every configured peer has been tried, so all reachable ones are known.
 func (g *Gossip) Joined() <-chan struct{} { return g.joined }
 
-// Changed says that Members, Clash or the secrets changed. Capacity 1; never closed.
+// Changed returns a channel that receives a signal when Members, Clash or the secrets change. It has capacity 1, and is never closed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Members are the hosts that memberlist thinks alive, by name, this one among them.
+// Members returns the hosts that memberlist considers alive, including this host, sorted by name.
 func (g *Gossip) Members() []Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -350,12 +354,12 @@ func (g *Gossip) Members() []Member {
 	return list
 }
 
-// MaxMeta is the most that SetMeta takes; with what this package adds, a host's metadata stays below 200 bytes (memberlist
-// panics beyond 512, and small packets carry several).
+// MaxMeta is the size limit for SetMeta, in bytes. With this package's own additions, a host's metadata stays below 200 bytes.
+// memberlist panics above 512 bytes, and the metadata of several hosts should fit into one small packet.
 const MaxMeta = 180
 
-// SetMeta sends the bytes to the others with the host's membership. It copies them and does not block; of several in a
-// row only the last may arrive. More than MaxMeta bytes are an error.
+// SetMeta publishes metadata to the other hosts, which see it as Member.Meta. It copies meta and does not block.
+// After several quick calls, only the last value may arrive. It returns an error if meta is longer than MaxMeta.
 func (g *Gossip) SetMeta(meta []byte) error {
 	if len(meta) > MaxMeta {
 		return fmt.Errorf("gossip: metadata of %d bytes: at most %d", len(meta), MaxMeta)
@@ -373,7 +377,7 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-g.metaSet:
-			_ = g.spread(g.list.UpdateNode) // only a timeout; gossip spreads it anyway
+			_ = g.spread(g.list.UpdateNode) // after a timeout, regular gossip still delivers the update
 		}
 	}
 }

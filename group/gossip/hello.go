@@ -9,24 +9,24 @@ import (
 
 // Caller is the identity with which a client connects to a gossip port.
 type Caller struct {
-	Cluster string
+	Cluster string // the name of the group of edge hosts
 	Secret  Secret
 	// Host has 1 to 63 printable characters. A caller that is not a member must not use a member's name.
 	Host string
 }
 
-// Agreement is the result of a Hello.
+// Agreement is the result of Hello.
 type Agreement struct {
-	// Host, Cluster and KeyID are what the peer says of itself: authentic if Agrees, else a claim.
+	// Host, Cluster and KeyID are the peer's description of itself. They are authenticated only if Agrees is true.
 	Host, Cluster, KeyID string
-	// Agrees reports that both have the secret and the cluster; Kind says what differs otherwise: OtherCluster, WrongKey,
-	// RetiredKey, or JoinFailed for a verdict that this version does not know.
+	// Agrees is true if both sides have the same secret and group name. Otherwise, Kind is OtherCluster, WrongKey or RetiredKey, or
+	// JoinFailed if the peer gave a reason that this version does not know.
 	Agrees bool
 	Kind   Kind
 }
 
-// Hello asks the gossip port at the address whether it has the same cluster and secret, and changes nothing there; a refusal
-// is noted by the peer as one of a host that joins would be. An error reports that the peer cannot be reached, or is not headgate.
+// Hello checks whether the host at a gossip address has the same group name and secret as the caller, without joining the group.
+// On a mismatch, that host records a fault, just as for a failed join. An error means that it is unreachable or is not a headgate host.
 func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, error) {
 	them, _, err := c.sendHello(ctx, address.String(), probe())
 	if err != nil {
@@ -48,15 +48,16 @@ func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, er
 	return a, nil
 }
 
-// probe returns a hello that claims the newest possible keyring, so that the response contains no secrets.
+// probeHello returns a hello request with the highest possible keyring version.
+// A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
 func probe() request { return request{Op: opHello, Turn: math.MaxUint64} }
 
 func (c Caller) greeting() greeting {
 	return greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}
 }
 
-// sendHello sends a hello to a host whose release is unknown. It does not try TLS first, because an old release would report that
-// connection as a fault. A current host ends the legacy attempt before the request is sent.
+// sendHello sends a hello to a host whose release is unknown. It tries the legacy protocol first, because an old release would report
+// a TLS connection as a fault. A newer host signals TLS support before the request is sent, and the request then goes over TLS.
 func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, answer, error) {
 	them, a, err := c.exchangeLegacy(ctx, address, hello)
 	if !errors.Is(err, errSupportsTLS) {
@@ -67,7 +68,7 @@ func (c Caller) sendHello(ctx context.Context, address string, hello request) (g
 	return client.exchange(ctx, hello)
 }
 
-// PeerAddress splits an entry of Config.Peers: an address or a DNS name, and its port, or the given one where it has none.
-func PeerAddress(peer string, port uint16) (host string, at uint16, err error) {
-	return splitPeer(peer, port)
+// PeerAddress splits an entry of Config.Peers into an IP address or DNS name, and a port.
+func PeerAddress(peer string, defaultPort uint16) (host string, port uint16, err error) {
+	return splitPeer(peer, defaultPort)
 }

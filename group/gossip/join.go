@@ -14,7 +14,8 @@ import (
 	"headgate/internal/tick"
 )
 
-// keepJoining tries the peers that are not members, at once and then for ever: memberlist never tries a dead one again.
+// keepJoining tries to join all configured peers (other edge hosts) that are not members, immediately and then periodically.
+// That is necessary because memberlist never contacts a host again once it has declared it dead.
 func (g *Gossip) keepJoining(ctx context.Context) {
 	for first := true; ; first = false {
 		for _, at := range g.missing(ctx) {
@@ -33,7 +34,7 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 	}
 }
 
-// missing resolves the peers and leaves out the members and this host.
+// missingPeers returns the addresses of the configured peers that are neither members nor this host.
 func (g *Gossip) missing(ctx context.Context) []netip.AddrPort {
 	seen := map[netip.AddrPort]bool{g.address: true}
 	for _, m := range g.Members() {
@@ -51,11 +52,11 @@ func (g *Gossip) missing(ctx context.Context) []netip.AddrPort {
 	return list
 }
 
-// resolve gives the addresses of a peer; none where the name cannot be looked up, which is reported.
+// resolve returns the addresses of a configured peer. If the DNS lookup fails, it records a fault and returns nil.
 func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	host, port, err := splitPeer(peer, g.address.Port())
 	if err != nil {
-		return nil // checked at the start
+		return nil // cannot happen, because the configuration was validated
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(ip, port)}
@@ -78,7 +79,8 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	return list
 }
 
-// join begins with a hello, which says why a join cannot work, and fetches the current key after an absence.
+// join tries to join one peer. It first sends a hello request, for two reasons: the response explains why a join cannot work, such as
+// a wrong key, and it supplies the current key if this host has missed a rotation.
 func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 	peer := at.String()
 	defer func() {
@@ -106,7 +108,7 @@ func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 		if a.Instance != g.instance {
 			g.decideClash(namesake{address: peer, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
 		}
-		return // ourselves, or one that we cannot join
+		return // the peer is this process itself, or another process with our name
 	}
 	if _, err := g.list.Join([]string{net.JoinHostPort(at.Addr().String(), strconv.Itoa(int(at.Port())))}); err != nil {
 		g.conditions.note(JoinFailed, peer, "join: "+err.Error())
@@ -120,7 +122,7 @@ func unreachable(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// rootOf strips the parts of an error that the condition already has.
+// rootCause returns the innermost error. The outer errors only repeat details, such as the address, that the report already has.
 func rootOf(err error) error {
 	for {
 		next := errors.Unwrap(err)
@@ -131,7 +133,8 @@ func rootOf(err error) error {
 	}
 }
 
-// handleVerdict handles the peer's verdict, takes over its keys, and reports whether to go on.
+// handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
+// If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
 func (g *Gossip) handleVerdict(peer string, who greeting, a answer) bool {
 	ours := g.ring.Load()
 	switch who.Verdict {

@@ -18,13 +18,13 @@ const (
 	maxRetired = 16
 )
 
-// keyring is the secrets that are valid. The file of it has a secret a line, then notes:
+// keyring holds the shared secrets with which the edge hosts protect their gossip. Its file has one secret per line, followed by:
 //
-//	turn N              how often another secret was taken in use: of two keyrings the higher is the newer
-//	seed ID,ID          the secrets of the configuration that it was made from
-//	retired ID TIME     a secret that is valid no more (RFC 3339)
+//	turn N              the version, which increases whenever another secret comes into use
+//	seed ID,ID          the IDs of the configured secrets from which the keyring was created
+//	retired ID TIME     a secret that is no longer valid, and since when (RFC 3339)
 type keyring struct {
-	Secrets []Secret // the first is used, all are accepted
+	Secrets []Secret // the first is used for sending, and all are accepted
 	Retired []retiredKey
 	Seed    string
 	Turn    uint64
@@ -55,7 +55,7 @@ func (k keyring) text() string {
 	return b.String()
 }
 
-// parseKeyring reads a file of secrets or a keyring. Errors name the line, never what stands in it.
+// parseKeyring parses a keyring file, or a plain file of secrets. Errors give a line's number but never its content, which may be secret.
 func parseKeyring(text string) (keyring, error) {
 	var k keyring
 	number := 0
@@ -120,7 +120,8 @@ func (k *keyring) retire(id string, at time.Time) {
 	k.Retired = k.Retired[max(0, len(k.Retired)-maxRetired):]
 }
 
-// keep returns the keyring with exactly these secrets. Removed ones are retired, and returning ones are no longer.
+// withSecrets returns a copy of the keyring that has exactly these secrets.
+// It marks the removed secrets as retired, and clears that mark for secrets that are valid again.
 func (k keyring) keep(secrets []Secret, now time.Time) keyring {
 	next := keyring{Secrets: secrets, Retired: slices.Clone(k.Retired), Seed: k.Seed, Turn: k.Turn}
 	for _, s := range k.Secrets {
@@ -148,8 +149,9 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 	return k.Retired[i].At, true
 }
 
-// openKeyring reads the file, or makes it from the configured secrets. When those were changed by hand since, they come
-// first, and what the file held is still accepted. A file that holds no keyring is put aside and reported.
+// openKeyring loads the keyring file, or creates it from the configured secrets. If the administrator has changed the configured
+// secrets since the file was created, they take precedence, and the file's secrets remain accepted.
+// A damaged file is logged, set aside and replaced.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
 	fresh := keyring{Secrets: configured, Seed: idList(configured)}
 	if path == "" {

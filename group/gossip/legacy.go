@@ -16,16 +16,16 @@ import (
 	"time"
 )
 
-// This file is the adapter for hosts of release 0.3 and older. Their protocol has no forward secrecy, so two current hosts never use it
-// with each other (docs/design/0047-host-channel.md). Each request has its own connection:
+// This file implements the protocol with which edge hosts of release 0.3 and older exchange requests. It has no forward secrecy, so
+// newer hosts use TLS with each other (docs/design/0047-host-channel.md). Each request has its own connection:
 //
 //	client: "HGK1"
 //	server: 16 random bytes
 //	client: frame{greeting, 16 random bytes, sealed request}
-//	server: frame{greeting, sealed answer; nothing sealed if the hosts have no common key}
+//	server: frame{greeting, sealed response; nothing sealed if the hosts have no common key}
 //
-// A frame is a two-byte length and an envelope as JSON. Sealing is AES-256-GCM, with a key that HKDF derives from the secret and both
-// random values. The greeting is authenticated but not encrypted.
+// A frame is a two-byte length followed by an envelope in JSON. Sealing is AES-256-GCM, with a key that HKDF derives from the shared
+// secret and both random values. The greeting (host name, group name and key ID) is authenticated but not encrypted.
 const (
 	legacyMagic = "HGK1"
 	legacyLabel = "gossip control"
@@ -45,7 +45,7 @@ type envelope struct {
 	Sealed   []byte   `json:"sealed,omitempty"`
 }
 
-// exchangeLegacy sends one request. The answer is authentic if the error is nil and the greeting's verdict is welcome.
+// exchangeLegacy sends one request. The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
 func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (greeting, answer, error) {
 	dialer := net.Dialer{Timeout: controlTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
@@ -131,7 +131,7 @@ func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envel
 	if us.Verdict != welcome {
 		return envelope{Greeting: us}
 	}
-	sealed, _ := seal.seal(fromServer, us, g.handleLegacy(peer, e.Greeting, r)) // all fields of an answer can be encoded
+	sealed, _ := seal.seal(fromServer, us, g.handleLegacy(peer, e.Greeting, r)) // encoding a response cannot fail
 	return envelope{Greeting: us, Sealed: sealed}
 }
 
@@ -195,7 +195,8 @@ func parseEnvelope(b []byte) (envelope, error) {
 	return e, e.Greeting.check()
 }
 
-// sealer is the key of one exchange. Each direction seals once, so fixed nonces are used once.
+// sealer encrypts and decrypts the two messages of one exchange. Its fixed nonces are safe, because each exchange has its own key, and
+// each direction has its own nonce and sends only one message.
 type sealer struct{ aead cipher.AEAD }
 
 const (
@@ -206,11 +207,11 @@ const (
 func newSealer(s Secret, server, client []byte) sealer {
 	block, err := aes.NewCipher(s.derive(slices.Concat(server, client), legacyLabel))
 	if err != nil {
-		panic(err) // only for a key of another length
+		panic(err) // cannot happen, because the derived key has a valid length
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		panic(err) // only for a block cipher of another size
+		panic(err) // cannot happen with AES
 	}
 	return sealer{aead}
 }

@@ -10,15 +10,15 @@ import (
 
 var errNoMember = errors.New("it is not a member of the gossip")
 
-// process identifies one run of a member's VIP process, as the member's metadata describes it.
+// process identifies one run of the headgate process on another edge host (a member), as its gossip metadata describes it.
 type process struct {
 	host     string
 	address  string
-	instance uint64
-	legacy   bool
+	instance uint64 // a random number that changes with each restart
+	legacy   bool   // the release is too old for TLS, and needs the legacy protocol
 }
 
-// link sends requests to one member, and chooses the protocol. A member that restarts gets a new link.
+// link sends requests to one member, over TLS or the legacy protocol. A member that restarts gets a new link.
 type link struct {
 	process
 	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol.
@@ -28,7 +28,8 @@ type link struct {
 	client *channelClient // nil before the first request
 }
 
-// send sends a request to a member. The answer is authentic if the error is nil and the greeting's verdict is welcome.
+// send sends a request to a member, and returns its identity (greeting) and its response.
+// The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
 func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, answer, error) {
 	g.mu.Lock()
 	l := g.links[host]
@@ -44,7 +45,8 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, an
 		}
 	}
 	if Topic(r.Op) == Connect {
-		// `headgate doctor` checks firewalls, and an established connection would hide a port that is closed now.
+		// Use a new connection for this topic. `headgate doctor` checks firewalls with it, and an established connection would hide a port
+		// that has been closed since.
 		client := newChannelClient(caller, l.address, l.host)
 		defer client.close()
 		return client.exchange(ctx, r)
@@ -52,8 +54,9 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, an
 	return l.clientFor(caller).exchange(ctx, r)
 }
 
-// sendLegacy does not rely on the metadata alone, because gossip recorded before an upgrade can be replayed. The member must first answer
-// a hello, which contains no secret, and which only an old release with our key can answer.
+// sendLegacy sends a request in the legacy protocol. To prevent a downgrade, it does not trust the metadata alone, because an attacker
+// could replay gossip from before an upgrade. It first sends a hello without secrets, to which only an old release with our key can
+// respond.
 func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, answer, error) {
 	if !l.legacyConfirmed.Load() {
 		them, _, err := caller.exchangeLegacy(ctx, l.address, probe())

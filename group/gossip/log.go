@@ -11,23 +11,23 @@ import (
 	"time"
 )
 
-// lines passes memberlist's log lines, such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946", to slog. Some become
-// conditions instead. Each kind of line is logged at most once in linePause.
+// memberlistLogWriter passes memberlist's log lines, such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946", to slog.
+// Lines that describe a known fault become conditions in the gossip status instead. Similar lines are logged at most once per logInterval.
 type lines struct {
 	log  *slog.Logger
-	note func(Kind, string, string)
+	note func(Kind, string, string) // takes the kind, the peer and the message
 
-	mu   sync.Mutex // guards last
+	mu   sync.Mutex // guards lastLogged
 	last map[string]time.Time
 }
 
 const (
 	linePause = time.Minute
-	maxLines  = 64 // kinds of lines that are remembered
+	maxLines  = 64
 )
 
 func newLines(to *slog.Logger, note func(Kind, string, string)) *log.Logger { //nolint:forbidigo // the type that memberlist asks for
-	return log.New(&lines{log: to, note: note, last: map[string]time.Time{}}, "", 0) //nolint:forbidigo // likewise
+	return log.New(&lines{log: to, note: note, last: map[string]time.Time{}}, "", 0) //nolint:forbidigo // memberlist needs a *log.Logger
 }
 
 var (
@@ -37,7 +37,7 @@ var (
 	udpPattern     = regexp.MustCompile(`Was able to connect to (\S+) over TCP but UDP probes failed`)
 )
 
-// Write takes one line.
+// Write handles one log line.
 func (l *lines) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
 	level := slog.LevelInfo
@@ -66,16 +66,16 @@ func (l *lines) write(level slog.Level, text string) {
 	}
 }
 
-// lineLevel lowers memberlist's levels, because its errors are about single packets and probes, which are retried.
+// lineLevel maps memberlist's log level to a less severe one, because its errors concern single packets and probes, which are retried.
 func lineLevel(word string) slog.Level {
 	switch word {
 	case "WARN", "ERR", "ERROR":
 		return slog.LevelWarn
 	}
-	return slog.LevelDebug // members that come and go are reported by their own lines
+	return slog.LevelDebug // this package logs joins and departures itself
 }
 
-// condition turns a line into a condition, if it describes one.
+// handleAsCondition records a condition if the line describes one. It returns true if the line does not need to be logged.
 func (l *lines) condition(text string) bool {
 	if m := udpPattern.FindStringSubmatch(text); m != nil {
 		l.note(UDPBlocked, m[1], "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
@@ -91,7 +91,7 @@ func (l *lines) condition(text string) bool {
 		l.note(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
 		return true
 	case labelPattern.MatchString(text):
-		return true // reported by the transport, which sees every label
+		return true // a packet from another group, which the transport already reports
 	}
 	return false
 }
@@ -105,7 +105,7 @@ func hostOf(address string) string {
 	return host
 }
 
-// due says whether a line of this kind (its letters, without numbers) may be written again.
+// allowLine rate-limits the log. Lines that differ only in their digits count as the same line.
 func (l *lines) due(text string) bool {
 	key := strings.Map(func(r rune) rune {
 		if r >= '0' && r <= '9' {

@@ -7,19 +7,20 @@ import (
 	"regexp"
 )
 
-// Topic selects the handler of a query on the other host. It consists of up to 32 lower-case letters, digits and hyphens. Hosts of
-// different releases exchange topics, so a name never changes.
+// Topic selects the handler for a query, a request from one edge host to another. It consists of up to 32 lower-case letters, digits
+// and hyphens. Hosts of different releases must agree on the topics, so never rename one.
 type Topic operation
 
-// The VIP process handles these topics itself. It delivers all others to the daemon, whose components declare their own.
+// The process that manages virtual IP addresses (VIPs) handles these topics itself.
+// It passes all other topics on to the daemon, whose components define them.
 const (
-	// Holder is a question to the daemon of the host that holds a VIP.
+	// Holder carries a request for the daemon of the host that holds a VIP.
 	Holder Topic = "query"
-	// Connect has a host try ports of the group.
+	// Connect asks a host to test TCP connections to the group's ports.
 	Connect Topic = "connect"
-	// Direct asks a host which ports it can serve by direct return, and for their pins.
+	// Direct asks a host which ports it can serve with direct server return, and which flows it has pinned to a node.
 	Direct Topic = "direct"
-	// Floating asks a host whether its vip.hook has assigned its VIPs to it.
+	// Floating asks a host whether its vip.hook script has moved the cloud's floating IPs to it.
 	Floating Topic = "floating"
 )
 
@@ -38,14 +39,14 @@ var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and rest
 // MaxQueryBytes is the size limit of a query and of its response. It is what fits into a frame of the legacy protocol.
 const MaxQueryBytes = 32 << 10
 
-// QueryHandler responds to a query within three seconds. It returns ErrOlderRelease for a topic that it does not know.
+// QueryHandler must respond to a query within three seconds. It must return ErrOlderRelease for an unknown topic.
 type QueryHandler func(topic Topic, question []byte) ([]byte, error)
 
 // HandleQueries sets the handler for the queries of other hosts.
 func (g *Gossip) HandleQueries(handler QueryHandler) { g.queries.Store(&handler) }
 
-// Query sends a question to a member over the channel and returns the response. It does not retry. Both may have MaxQueryBytes, or 3 KiB
-// for a topic that release 0.2 knows. The text of an error stays the same from one attempt to the next.
+// Query sends a payload to a member and returns the response, without retrying. Each may have up to MaxQueryBytes, but only 3 KiB for
+// topics that release 0.2 supports. Errors omit changing details, so repeated failures have the same message.
 func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question []byte) ([]byte, error) {
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
@@ -76,7 +77,7 @@ func (g *Gossip) answerQuery(topic Topic, question []byte) ([]byte, error) {
 	return (*handler)(topic, question)
 }
 
-// unknownOperation has the same text in all releases.
+// unknownOperation returns the error for an unsupported operation. Its text must not change, because other hosts compare it.
 func unknownOperation(op operation) error {
 	return fmt.Errorf("this version does not know %q", string(op))
 }
