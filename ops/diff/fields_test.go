@@ -32,14 +32,18 @@ import (
 	"headgate/internal/sorted"
 )
 
-// filled returns a value of the type of zero in which every pushed field says something.
+// The daemon encodes its routing model as JSON and pushes it to the Lua code in nginx. The tests in this file use reflection to change
+// the model's fields one at a time. They check that `headgate diff` describes each change, and that Lua reads each pushed field.
+//
+// newFilledValue returns a value of the same type as zero, with sample data in every pushed field.
 func filled(zero any) any {
 	value := reflect.New(reflect.TypeOf(zero)).Elem()
 	fill(value, "")
 	return value.Interface()
 }
 
-// fill puts a secret wherever the tag "show" promises to hide one.
+// fillWithSamples recursively sets v to non-zero sample data. showTag is the field's struct tag "show", which says how much of the
+// value may be displayed. Every part that must stay hidden contains the word "very", so that a test can detect a leak.
 func fill(v reflect.Value, show string) {
 	switch kind := v.Kind(); {
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
@@ -66,13 +70,14 @@ func fill(v reflect.Value, show string) {
 		fill(v.Index(0), show)
 	case kind == reflect.Array:
 		for i := range v.Len() {
+			// In a header or a header edit, only the last element, the value, is secret.
 			isName := (show == "headers" || show == "edits") && i < v.Len()-1
 			fill(v.Index(i), filter.Either(isName, "plain", show))
 		}
 	}
 }
 
-// filtersOfEverything has a filter of each kind, and a value of each type that they share.
+// sampleFilters returns one filter of each kind that has a Lua module, and one value of each type that filters share.
 func filtersOfEverything() (filters []model.Filter, shared []*model.Shared) {
 	for _, kind := range all.Kinds() {
 		if kind.Module != "" {
@@ -85,7 +90,7 @@ func filtersOfEverything() (filters []model.Filter, shared []*model.Shared) {
 	return filters, shared
 }
 
-// everything is a model in which each field that is pushed says something.
+// fullModel returns a model that uses every pushed field at least once. certificate is in DER form.
 func everything(certificate []byte) *model.Model {
 	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
 	identity := &model.Identity{
@@ -182,7 +187,7 @@ func selfSigned(t *testing.T) []byte {
 	return der
 }
 
-// pushed compares two models as Compare does with what it has built.
+// diffModels returns the pushes that `headgate diff` reports if the daemon serves the model before and the manifests give the model after.
 func pushed(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
@@ -197,7 +202,7 @@ func pushed(t *testing.T, before, after *model.Model) []diffreport.Change {
 	return report.Pushes
 }
 
-// configOf is as much of nginx.conf as gives words to what is pushed.
+// minimalNginxConfig returns only the parts of the nginx configuration that are needed to describe the pushed objects of m.
 func configOf(m *model.Model) nginxconf.Config {
 	c := nginxconf.Config{Identities: m.Identities, FastCGI: m.FastCGI}
 	for _, h := range m.Hosts {
@@ -208,12 +213,13 @@ func configOf(m *model.Model) nginxconf.Config {
 	return c
 }
 
-// editor changes the n-th of all values that a model holds.
+// fieldMutator walks through all values of a model and changes exactly one of them.
 type editor struct {
-	n, at int
-	path  string // of what was changed
+	n, at int    // the index of the value to change, and the number of values visited so far
+	path  string // the path of the changed value, such as "Hosts[0].TLS"; empty if targetIndex is past the last value
 }
 
+// visit calls mutateIfTarget for every leaf value and every non-empty slice in v.
 func (e *editor) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
@@ -228,7 +234,7 @@ func (e *editor) visit(v reflect.Value, path string) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); f.Tag.Get("json") != "-" { // no other is ever pushed
+			if f := v.Type().Field(i); f.Tag.Get("json") != "-" { // fields that are excluded from JSON are never pushed
 				e.visit(v.Field(i), strings.TrimPrefix(path+"."+f.Name, "."))
 			}
 		}
@@ -264,6 +270,8 @@ func (e *editor) visit(v reflect.Value, path string) {
 	}
 }
 
+// mutateIfTarget counts v as visited. If v is the target, it gets a small change: for example, a number grows by 1, and a slice loses
+// its last element.
 func (e *editor) change(v reflect.Value, path string) {
 	if e.at++; e.at-1 != e.n {
 		return
@@ -304,7 +312,7 @@ func (e *editor) change(v reflect.Value, path string) {
 	}
 }
 
-// eachEdit calls check with the model as it was, and with each of its values changed.
+// forEachMutation calls check once per value of fullModel, with the original model and a copy in which only that value differs.
 func eachEdit(t *testing.T, check func(path string, before, after *model.Model)) {
 	t.Helper()
 	certificate := selfSigned(t)
@@ -318,29 +326,31 @@ func eachEdit(t *testing.T, check func(path string, before, after *model.Model))
 	}
 }
 
-// notPushed are fields of the model that no worker needs, and why.
+// unpushedFields lists the fields that can change without a push, because nginx workers do not need them. Each key is a regular
+// expression for field paths, and its value documents the reason.
 func notPushed() map[string]string {
 	return map[string]string{
-		`Settings\..*`:                  "what Lua does not need of the settings stands in nginx.conf",
-		`Identities.*|FastCGI.*`:        "stand in nginx.conf; a changed one has another ID",
+		`Settings\..*`:                  "settings that Lua does not need are only in nginx.conf",
+		`Identities.*|FastCGI.*`:        "these are in nginx.conf, and a real change also changes their ID",
 		`.*\.Retry\.NonIdempotent`:      "part of the profile",
-		`.*\.Regex`:                     "the type of each path tells",
+		`.*\.Regex`:                     "follows from the types of the paths",
 		`.*\.(Vague|Invalid|Yields)`:    "only for hosts of Gateways' listeners",
-		`.*\.Variant\..*`:               "likewise",
-		`.*\.Under`:                     "is for regexes beside other paths",
-		`.*\.Literal`:                   "a group stands in its place",
-		`.*Routes[^.]*\.Rule`:           "the number is for people",
+		`.*\.Variant\..*`:               "only for hosts of Gateways' listeners",
+		`.*\.Under`:                     "only matters for a regex that competes with other paths",
+		`.*\.Literal`:                   "unused if the rewrite part is a capture group",
+		`.*Routes[^.]*\.Rule`:           "the rule number is only displayed",
 		`.*\.Policies.*`:                "each check names its policy",
-		`.*\.Unavailable`:               "the reason is for people: clients get 503 anyway",
-		`.*Routes\[6\]\.Clients`:        "the route is closed to everybody",
-		`.*\.Rest\..*`:                  "the rest of a host has no match, no backend and no checks",
-		`.*Peers\[2\]\.Weight`:          "peers that are draining have none",
+		`.*\.Unavailable`:               "the reason is only displayed; clients always get 503",
+		`.*Routes\[6\]\.Clients`:        "the route /broken rejects all clients anyway",
+		`.*\.Rest\..*`:                  "a host's fallback route has no match, no backend and no checks",
+		`.*Peers\[2\]\.Weight`:          "a draining endpoint has no weight",
 		`Upstreams\[1\]\..*`:            "ejection and retry budget are off",
-		`.*\.(NotBefore|NotAfter|Keep)`: "stand in the certificate; what is kept is not pushed",
+		`.*\.(NotBefore|NotAfter|Keep)`: "the dates are part of the certificate, and a kept certificate is not pushed",
 	}
 }
 
-// impliedBy are fields that never change alone: the words are those of what they follow from.
+// derivedFields lists the fields that need no description of their own, because in practice they only change together with something
+// else. Each key is a regular expression for field paths. Its value names the annotation or field that the diff describes instead.
 func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
@@ -353,17 +363,17 @@ func impliedBy() map[string]string {
 		`.*\.Origin\.Owner`:        "the other checks of the same policy",
 		`.*\.Program`:              "the ID of the program",
 		`.*\.From\[[34]\]`:         "the name of the upstream",
-		`.*\.Profile\.Cache`:       "the filter of that name",
+		`.*\.Profile\.Cache`:       "the cache filter",
 		`.*\.Profile\.Steps`:       "the filters",
 		`.*\.Profile\.Filters`:     "the filters of a rule",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
-		`.*\.Rest\.Invalid`:        "the backend, which the rest of a host lacks",
+		`.*\.Rest\.Invalid`:        "the backend, which a host's fallback route lacks",
 		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",
 		`.*\.Profile\.BodyMinutes`: "proxy-read-timeout and proxy-send-timeout",
 		`.*\.Source\.Service`:      "the name of the upstream",
-		`.*\.For\.(Service|Port)`:  "a closing names only its object",
+		`.*\.For\.(Service|Port)`:  "the object that a closed path belongs to",
 		`.*\.Source\.Port`:         "the name of the upstream",
 	}
 }
@@ -377,7 +387,7 @@ func listed(list map[string]string, path string) bool {
 	return false
 }
 
-// TestEveryEditHasWords: whatever field of whatever object changes, a detail says so, and none tells a secret.
+// TestEveryFieldChangeIsDescribed also checks that no description reveals a secret or the hash of a secret.
 func TestEveryEditHasWords(t *testing.T) {
 	hash := sha256.Sum256([]byte("very secret"))
 	eachEdit(t, func(path string, before, after *model.Model) {
@@ -388,16 +398,17 @@ func TestEveryEditHasWords(t *testing.T) {
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
 			if change.Action == diffreport.Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
-				t.Errorf("%s: no word about the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
+				t.Errorf("%s: no description of the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
 			}
 			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(hash[:4])) {
-				t.Errorf("%s: tells a secret: %s", path, text)
+				t.Errorf("%s: reveals a secret: %s", path, text)
 			}
 		}
 	})
 }
 
-// TestWordsAreThoseOfAnnotations: what looks like an annotation is one that can be written.
+// TestDescriptionsNameOnlyRealAnnotations checks the setting names in a diff. If a name looks like an annotation, such as
+// "proxy-body-size", that annotation must exist.
 func TestWordsAreThoseOfAnnotations(t *testing.T) {
 	known := map[string]bool{}
 	for _, a := range all.Annotations() {
@@ -408,7 +419,8 @@ func TestWordsAreThoseOfAnnotations(t *testing.T) {
 	}
 	looksSo := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
 	eachEdit(t, func(path string, _, m *model.Model) {
-		if !strings.Contains(path, ".Filters[") { // filters choose their words by their values
+		// the setting names of a filter depend on its values, so try each mutation of a filter
+		if !strings.Contains(path, ".Filters[") {
 			return
 		}
 		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
@@ -425,10 +437,12 @@ func TestWordsAreThoseOfAnnotations(t *testing.T) {
 	})
 }
 
-// notRead are fields that Lua has no use for, and why they are pushed.
+// fieldsUnreadByLua lists the exceptions to TestLuaReadsEveryField, each with the reason why it is pushed. There are none at present.
 func notRead() map[string]string { return map[string]string{} }
 
-// readers are what lua/headgate calls the objects in bodies, by the field that holds them ("" is the body itself).
+// luaVariableNames maps the path of a pushed JSON object to the names of the Lua variables that hold it, as a regular expression. A
+// path is the kind of the pushed object followed by JSON keys. For example, "host rules": "rule" means that Lua reads the field x of
+// an element of a host's "rules" as rule.x.
 func readers() map[string]string {
 	return map[string]string{
 		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
@@ -440,9 +454,10 @@ func readers() map[string]string {
 	}
 }
 
-// TestLuaReadsEveryField: each field that is ever pushed is read somewhere in lua/headgate.
+// TestLuaReadsEveryField collects the keys of all pushed JSON, and searches the source in lua/headgate for an access to each key.
 func TestLuaReadsEveryField(t *testing.T) {
 	lua := luaSource(t)
+	// The router lists the route fields that requests use in its table FIELDS. Lua reads these fields as route.<name>.
 	requests := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
 	if requests == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")
@@ -478,8 +493,11 @@ func TestLuaReadsEveryField(t *testing.T) {
 		return lines.String()
 	}
 	for holder, names := range found {
+		// Objects under the key "stepped" are read like objects under "guarded", and a host's fallback route ("rest") is read like its other
+		// routes.
 		holder = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(holder)
 		for name := range names {
+			// Filters ("steps") and their shared values are read by many modules, so accept any variable name.
 			if strings.HasPrefix(holder, "host routes guarded steps") || strings.HasPrefix(holder, "shared") {
 				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(linesWith(name)) {
 					t.Errorf("%s in %q is not read by Lua", name, holder)
@@ -497,7 +515,8 @@ func TestLuaReadsEveryField(t *testing.T) {
 	}
 }
 
-// collect notes the names of all fields, by what holds them. The names in a map of paths are data.
+// collectFieldNames adds the keys of every JSON object in value to found, under the object's path. It skips the contents of "exact"
+// and "prefix", whose keys are URL paths and not field names.
 func collect(found map[string]map[string]bool, holder string, value any) {
 	switch value := value.(type) {
 	case []any:

@@ -9,6 +9,8 @@ import (
 	"headgate/sync/assemble"
 )
 
+// The daemon sends its build options to `headgate diff` as JSON. They must survive the round trip, and the command of headgate's first
+// release must still find IngressClass at the top level.
 func TestOptionsSurviveJSON(t *testing.T) {
 	c := config.Default()
 	c.ACME.Email, c.ACME.Domains = "ops@example.com", []string{"example.com"}
@@ -18,7 +20,7 @@ func TestOptionsSurviveJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got Options
-	want.ProfileName = nil
+	want.ProfileName = nil // a function, which is not sent
 	if err := json.Unmarshal(text, &got); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}

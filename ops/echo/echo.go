@@ -1,10 +1,9 @@
-// Package echo is a small HTTP/1.1 backend that says who it is and what it was asked. It stands behind the
-// gateway in the quick start and in tests, in the place of real pods; it is never part of the gateway.
-// `headgate dev echo` runs it.
+// Package echo is a small HTTP/1.1 backend that responds with its own name and the request that it received. It replaces real pods in
+// the quick start and in tests, and is never part of the gateway. `headgate dev echo` runs it.
 //
-//	any path          200, the request as JSON (Answer)
+//	any path          200, the request as JSON (Response)
 //	/status/NNN       status NNN with the same body
-//	/delay?ms=N       the answer after N milliseconds, at most a minute
+//	/delay?ms=N       the same response after N milliseconds, at most a minute
 //	Upgrade: websocket  a WebSocket (RFC 6455) that sends every message back
 package echo
 
@@ -16,18 +15,18 @@ import (
 	"time"
 )
 
-// Answer is what the backend reports about a request. It is written with indentation: people read it, too.
+// Response is the JSON body in which the backend describes a request. It is indented, because people also read it.
 type Answer struct {
-	Name   string      `json:"name"`   // of this backend
+	Name   string      `json:"name"`   // the name of this backend
 	Method string      `json:"method"` // as received
 	URI    string      `json:"uri"`    // request target, byte for byte
 	Host   string      `json:"host"`
 	Proto  string      `json:"proto"`
-	Remote string      `json:"remote"` // address:port of the peer
+	Remote string      `json:"remote"` // the client's address and port
 	Header http.Header `json:"header"` // without Host
 }
 
-// maxDelay bounds /delay, so that a typo holds no connection for a day.
+// maxDelay limits /delay, so that a typo cannot hold a connection open for a day.
 const maxDelay = time.Minute
 
 // Handler is one named backend.
@@ -55,7 +54,8 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.answer(w, r, status)
 }
 
-// wait returns false if the request is finished: its delay is not a number, or the client has left.
+// waitForDelay sleeps for the time in the query parameter "ms". It returns false if the caller must not respond, because the delay was
+// rejected as invalid or the client has disconnected.
 func wait(w http.ResponseWriter, r *http.Request) bool {
 	ms, err := strconv.ParseUint(r.URL.Query().Get("ms"), 10, 32)
 	delay := time.Duration(ms) * time.Millisecond //nolint:gosec // 32 bits of milliseconds fit
@@ -87,5 +87,5 @@ func (h Handler) answer(w http.ResponseWriter, r *http.Request, status int) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
+	_, _ = w.Write(append(body, '\n')) // a write error means that the client has disconnected
 }

@@ -18,7 +18,7 @@ func TestAnswers(t *testing.T) {
 	for _, c := range []struct {
 		path   string
 		status int
-		name   string
+		name   string // the backend name expected in the JSON body; empty if there is no JSON body
 	}{
 		{"/", 200, "web-1"},
 		{"/a%2Fb//c?x=%20", 200, "web-1"},
@@ -53,27 +53,27 @@ func TestAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got.Name != c.name || got.URI != c.path || got.Host != "shop.example" || got.Method != "GET" || got.Header.Get("X-Test") != "yes" {
-				t.Errorf("answer %+v", got)
+				t.Errorf("response %+v", got)
 			}
 		})
 	}
 }
 
-// TestAccept is the example of RFC 6455 section 1.3.
+// TestComputeAcceptKey uses the example of RFC 6455 section 1.3.
 func TestAccept(t *testing.T) {
 	if got, want := accept("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="; got != want {
 		t.Errorf("accept = %s, want %s", got, want)
 	}
 }
 
-// masked makes a client's frame with an all-zero masking key, so that the payload reads as it stands.
+// clientFrame builds a masked WebSocket frame whose first byte is head. The masking key is all zeros, so the payload stays unchanged.
 func masked(head byte, payload string) []byte {
 	var frame bytes.Buffer
 	if err := writeFrame(&frame, head, []byte(payload)); err != nil {
 		panic(err)
 	}
 	b := frame.Bytes()
-	b[1] |= 0x80
+	b[1] |= 0x80 // the MASK bit
 	at := len(b) - len(payload)
 	return append(append(append([]byte{}, b[:at]...), 0, 0, 0, 0), payload...)
 }
@@ -93,15 +93,15 @@ func TestWebSocket(t *testing.T) {
 		t.Fatalf("response %v, %v", res, err)
 	}
 	for _, c := range []struct {
-		send byte
+		send byte // the first byte of the client's frame: FIN (0x80) and the opcode
 		text string
-		want byte
+		want byte // the first byte of the server's frame
 	}{
-		{0x81, "hello", 0x81},
-		{0x82, strings.Repeat("x", 300), 0x82},
-		{0x82, strings.Repeat("y", 70000), 0x82},
-		{0x89, "ping", 0x8A},
-		{0x88, "", 0x88},
+		{0x81, "hello", 0x81},                    // text
+		{0x82, strings.Repeat("x", 300), 0x82},   // binary, with a 16-bit length
+		{0x82, strings.Repeat("y", 70000), 0x82}, // binary, with a 64-bit length
+		{0x89, "ping", 0x8A},                     // a ping gets a pong
+		{0x88, "", 0x88},                         // close
 	} {
 		if _, err := conn.Write(masked(c.send, c.text)); err != nil {
 			t.Fatal(err)

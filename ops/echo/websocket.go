@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// acceptGUID is the constant of RFC 6455 section 1.3.
+// acceptGUID is the fixed string that the WebSocket handshake appends to the client's key (RFC 6455 section 1.3).
 const acceptGUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 // The opcodes of RFC 6455 section 5.2 that matter here.
@@ -26,16 +26,18 @@ const (
 // maxFrame bounds the payload of one frame.
 const maxFrame = 1 << 20
 
-// idle is how long a WebSocket may be silent; longer than any test holds one open.
+// idleTimeout closes a WebSocket that receives no frames. It is longer than any test keeps a WebSocket open.
 const idle = 10 * time.Minute
 
 var errFrame = errors.New("a frame that no client may send")
 
+// computeAcceptKey returns the value of Sec-WebSocket-Accept for a client's Sec-WebSocket-Key.
 func accept(key string) string {
-	sum := sha1.Sum([]byte(key + acceptGUID)) //nolint:gosec // see the import
+	sum := sha1.Sum([]byte(key + acceptGUID)) //nolint:gosec // RFC 6455 requires SHA-1
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
+// serveWebSocket completes the WebSocket handshake and then echoes the client's frames.
 func serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	key := r.Header.Get("Sec-WebSocket-Key")
 	if key == "" {
@@ -56,7 +58,7 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	_ = echoFrames(conn, stream.Reader)
 }
 
-// echoFrames sends every frame back until the peer closes, falls silent or breaks the protocol.
+// echoFrames sends frames back until the client closes the connection, times out or violates the protocol. A ping gets a pong.
 func echoFrames(conn net.Conn, from *bufio.Reader) error {
 	for {
 		if err := conn.SetDeadline(time.Now().Add(idle)); err != nil {
@@ -66,7 +68,7 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 		if err != nil {
 			return err
 		}
-		switch head & 0x0F {
+		switch head & 0x0F { // the low four bits are the opcode
 		case opPing:
 			head = head&0xF0 | opPong
 		case opPong:
@@ -81,8 +83,8 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 	}
 }
 
-// readFrame reads a frame of a client and unmasks it (RFC 6455 sections 5.2, 5.3). The first result holds
-// FIN and the opcode.
+// readFrame reads and unmasks one client frame (RFC 6455 sections 5.2, 5.3). It returns the frame's first byte, which holds the FIN
+// bit and the opcode, and the payload.
 func readFrame(from io.Reader) (byte, []byte, error) {
 	var head [2]byte
 	if _, err := io.ReadFull(from, head[:]); err != nil {
@@ -92,6 +94,7 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 		return 0, nil, fmt.Errorf("%w: it is not masked", errFrame)
 	}
 	size := uint64(head[1] & 0x7F)
+	// The values 126 and 127 mean that the real length follows in the next 2 or 8 bytes.
 	if extra := map[uint64]int{126: 2, 127: 8}[size]; extra > 0 {
 		var long [8]byte
 		if _, err := io.ReadFull(from, long[8-extra:]); err != nil {
@@ -102,7 +105,7 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	if size > maxFrame {
 		return 0, nil, fmt.Errorf("%w: %d bytes", errFrame, size)
 	}
-	masked := make([]byte, 4+size)
+	masked := make([]byte, 4+size) // a 4-byte masking key precedes the payload
 	if _, err := io.ReadFull(from, masked); err != nil {
 		return 0, nil, fmt.Errorf("read payload of frame: %w", err)
 	}
@@ -113,7 +116,7 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	return head[0], payload, nil
 }
 
-// writeFrame writes a frame of a server: never masked (RFC 6455 section 5.1).
+// writeFrame writes one server frame, which is never masked (RFC 6455 section 5.1). head holds the FIN bit and the opcode.
 func writeFrame(to io.Writer, head byte, payload []byte) error {
 	frame := []byte{head}
 	switch n := len(payload); {

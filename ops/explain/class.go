@@ -9,8 +9,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// chooseClass finds the Ingress class with addresses of its own at which the request arrives. It returns false for a shared address.
-// Without an address in the question it stands in for DNS: it takes a class that has the host, unless the shared addresses have it, too.
+// chooseClass finds the Ingress class that receives the request being explained. An Ingress class can have dedicated IP addresses,
+// while all other Ingresses use the shared addresses. chooseClass returns false if the request arrives at a shared address.
+//
+// If the user gave no destination address, chooseClass guesses the result of DNS. It prefers the shared addresses if they serve the
+// hostname, and otherwise takes the first class that serves it.
 func (e *explainer) chooseClass() (model.Class, bool) {
 	classes := e.Settings.Classes
 	owners := e.classesWithHost()
@@ -30,13 +33,15 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 	return classes.Named(chosen), chosen != ""
 }
 
-// classesWithHost lists the classes that have the host of the request, by its name or by a wildcard.
+// classesWithHost lists the classes that serve the request's hostname, exactly or through a wildcard.
 func (e *explainer) classesWithHost() []model.Class {
 	return slices.DeleteFunc(slices.Clone(e.Settings.Classes), func(c model.Class) bool {
 		return e.ingressHost(e.asked.hostName(), c.Name) == nil
 	})
 }
 
+// sharedAddressesHaveHost reports whether the request's hostname is served outside the classes with dedicated addresses, by an Ingress
+// or a Gateway listener. It returns false if there are no such classes.
 func (e *explainer) sharedAddressesHaveHost() bool {
 	if e.Result == nil || len(e.Settings.Classes) == 0 {
 		return false
@@ -46,7 +51,8 @@ func (e *explainer) sharedAddressesHaveHost() bool {
 	return e.ingressHost(string(name), "") != nil || slices.ContainsFunc(e.Result.Model.Hosts, onListener)
 }
 
-// ingressHost returns the host of Ingresses that has a name or its wildcard in a class, or nil.
+// ingressHost returns the virtual host with which the Ingresses of a class serve name, or nil. For "a.example.com" it tries that name
+// and then "*.example.com". The class "" stands for the shared addresses.
 func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host {
 	if e.Result == nil {
 		return nil
@@ -56,7 +62,8 @@ func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host 
 	return cmp.Or(hostOf(hosts, model.HostName(name).In(class)), hostOf(hosts, model.HostName("*."+parent).In(class)))
 }
 
-// arrivalInClass returns the listener that gets the request on an address of a class.
+// findClassListener returns the listener that receives the request on a dedicated address of class. If the user gave a client IP, the
+// listener must have the same IP family. Otherwise the request gets a placeholder client IP of the listener's family.
 func (e *explainer) arrivalInClass(class model.Class) (model.Listener, bool) {
 	if slices.Contains(class.Addresses, e.asked.to) {
 		class.Addresses = []netip.Addr{e.asked.to}
@@ -73,7 +80,7 @@ func (e *explainer) arrivalInClass(class model.Class) (model.Listener, bool) {
 	return l, ok
 }
 
-// sharedListeners leaves out the listeners that are bound to the address of a class.
+// sharedListeners returns the configured listeners that are not bound to a dedicated address of a class.
 func (e *explainer) sharedListeners() []model.Listener {
 	return slices.DeleteFunc(slices.Clone(e.Listeners), func(l model.Listener) bool { return e.Settings.Classes.At(l.Address.Addr()) != "" })
 }

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// streamUpstream describes an upstream that the kernel or the stream process serves.
+// streamUpstream describes the endpoints of a TCP, UDP or TLS upstream, which the kernel or the stream process serves instead of nginx.
 func streamUpstream(id string, u *model.Upstream) *Upstream {
 	out := &Upstream{ID: id, Peers: []luapush.Peer{}, Clusters: luapush.ClusterSharesOf(u)}
 	for _, p := range u.Peers {
@@ -21,7 +21,11 @@ func streamUpstream(id string, u *model.Upstream) *Upstream {
 	return out
 }
 
-// clusters explains what several clusters mean for an HTTP request. The probe ends before the balancer, which reads the test header.
+// explainClusterChoice completes the explanation of an HTTP request if several Kubernetes clusters can serve its Service. The "home"
+// cluster is the cluster from which headgate reads the routes.
+//
+// A client in clusterTestNetworks can select a cluster with the header model.ClusterHeader. The proxy's dry run of the request stops
+// before the load balancer, which reads that header, so this function works out the header's effect itself.
 func (e *explainer) clusters() {
 	if e.Upstream == nil || e.Result == nil {
 		return
@@ -32,7 +36,7 @@ func (e *explainer) clusters() {
 	}
 	if e.Reason == NoEndpoints && u.Clusters != nil && len(u.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
-		e.Hints = nil // they are about the home's EndpointSlices
+		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
 		e.hint("`headgate clusters shift` gives a cluster a share")
 	}
 	e.hintHomeOnly()
@@ -49,7 +53,7 @@ func (e *explainer) clusters() {
 	}
 }
 
-// hintHomeOnly says why a Service ignores the weights of the clusters, if it does.
+// hintHomeOnly adds a hint with the reason if the Service ignores the cluster weights and only uses the home cluster.
 func (e *explainer) hintHomeOnly() {
 	for b := range e.Result.Backends.All() {
 		if b.HomeOnly != "" && b.Upstream == model.UpstreamID(e.Upstream.ID) {
@@ -59,6 +63,7 @@ func (e *explainer) hintHomeOnly() {
 	}
 }
 
+// selectCluster keeps only the endpoints of the named cluster. If there are none, the outcome becomes a 503 error.
 func (e *explainer) selectCluster(name string) {
 	e.Filters = append(e.Filters, fmt.Sprintf("the header %s selects the cluster %q, and bypasses the caches", model.ClusterHeader, name))
 	e.Upstream.Peers = slices.DeleteFunc(e.Upstream.Peers, func(p luapush.Peer) bool { return p.Cluster != name })

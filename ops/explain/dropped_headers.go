@@ -10,10 +10,11 @@ import (
 
 var unusualInHeaderName = regexp.MustCompile(`[^A-Za-z0-9_-]`)
 
-// hintAtDroppedHeaders names the request headers that nginx drops without a trace, and the setting that lets each pass.
+// hintAtDroppedHeaders adds a hint to the output of `headgate explain` for each request header that nginx silently drops because of
+// its name, such as "X_User". The hint names the setting that lets the header through.
 func (e *explainer) hintAtDroppedHeaders() {
 	settings := cmp.Or(e.Settings.HTTP, model.DefaultHTTP())
-	if settings.InvalidHeaders {
+	if settings.InvalidHeaders { // nginx is configured to forward headers with any name
 		return
 	}
 	for _, line := range e.asked.header {

@@ -1,5 +1,6 @@
-// Package explain describes how a request is routed. It combines the answer of the proxy's own router with what the daemon knows about the
-// objects behind it, and decides nothing itself. `headgate explain` prints the result.
+// Package explain describes how a request is routed. It sends the proxy a probe, which is a dry run of the request that contacts no
+// backend. It then combines the router's decision with the daemon's data about the Kubernetes objects involved. `headgate explain`
+// prints the result.
 package explain
 
 import (
@@ -29,10 +30,10 @@ type Outcome string
 
 // The outcomes.
 const (
-	Backend  Outcome = "backend"  // a peer answers
+	Backend  Outcome = "backend"  // the request is forwarded to an endpoint
 	Redirect Outcome = "redirect" // the gateway sends the client elsewhere
-	Answer   Outcome = "answer"   // the gateway answers by itself, and not with an error
-	Failure  Outcome = "error"    // the gateway answers with an error
+	Answer   Outcome = "answer"   // the gateway sends its own response, which is not an error
+	Failure  Outcome = "error"    // the gateway responds with an error
 )
 
 // Reason is why a request gets an error.
@@ -40,20 +41,20 @@ type Reason string
 
 // The reasons.
 const (
-	NoListener       Reason = "NoListener"       // nothing accepts such a connection
-	Refused          Reason = "Refused"          // nginx takes it for no good request
-	NotLoaded        Reason = "NotLoaded"        // the proxy has got no state since it started
-	HostNotFound     Reason = "HostNotFound"     // no entry for the host
-	HostUnusable     Reason = "HostUnusable"     // the proxy cannot read the entry
+	NoListener       Reason = "NoListener"       // no listener accepts the connection
+	Refused          Reason = "Refused"          // nginx rejects the request as invalid
+	NotLoaded        Reason = "NotLoaded"        // the proxy has not received any routes since it started
+	HostNotFound     Reason = "HostNotFound"     // the routing table has no entry for the hostname
+	HostUnusable     Reason = "HostUnusable"     // the proxy cannot decode the entry for the hostname
 	PathNotFound     Reason = "PathNotFound"     // no rule of the host matches the path
-	RegexFailed      Reason = "RegexFailed"      // a regular expression of the host gave up
+	RegexFailed      Reason = "RegexFailed"      // matching one of the host's regular expressions was aborted
 	RouteUnavailable Reason = "RouteUnavailable" // the objects behind the route are broken
-	ClientRefused    Reason = "ClientRefused"    // the route is not open to the client's address
+	ClientRefused    Reason = "ClientRefused"    // the route does not allow the client IP
 	BodyTooLarge     Reason = "BodyTooLarge"     // Content-Length is above the limit
-	NoEndpoints      Reason = "NoEndpoints"      // the service has nobody to answer
+	NoEndpoints      Reason = "NoEndpoints"      // the Service has no usable endpoint
 	FilterRefused    Reason = "FilterRefused"    // a filter of the route, such as authentication, refuses the request
-	Ambiguous        Reason = "Ambiguous"        // a backend could read the path or the host as one with other checks
-	Unexplained      Reason = "Unexplained"      // none of these
+	Ambiguous        Reason = "Ambiguous"        // a backend could interpret the path or host as another route with different access checks
+	Unexplained      Reason = "Unexplained"      // any other cause
 )
 
 // Explanation is what happens to one request and why. Its JSON is what `headgate explain -o json` prints;
@@ -61,9 +62,9 @@ const (
 type Explanation struct {
 	Request Request `json:"request"`
 	Outcome Outcome `json:"outcome"`
-	// Status is that of the gateway's own answer; 0 when a peer answers.
+	// Status is the HTTP status of a response from the gateway itself. It is 0 if the request is forwarded.
 	Status int `json:"status,omitempty"`
-	// Reason and Why say why it is an error; "" when it is none.
+	// Reason is the cause of an error as a code, and Why is the same cause as a sentence. Both are empty if there is no error.
 	Reason Reason `json:"reason,omitempty"`
 	Why    string `json:"why,omitempty"`
 	// FailureReason is the name under which logs and metrics would record the error.
@@ -78,7 +79,7 @@ type Explanation struct {
 	Host    *Host    `json:"host,omitempty"`
 	Match   *Match   `json:"match,omitempty"`
 	Source  *Source  `json:"source,omitempty"`
-	// Policies are the EdgePolicies of the route, the nearest last. Checks are what it asks of every request.
+	// Policies are the EdgePolicies of the route, with the most specific last. Checks are the access checks that a request must pass.
 	Policies []string           `json:"policies,omitempty"`
 	Checks   []routecheck.Check `json:"checks,omitempty"`
 	// Filters say what annotations such as enable-cors do to the request.
@@ -86,51 +87,52 @@ type Explanation struct {
 	// Location is where a redirect leads.
 	Location string    `json:"location,omitempty"`
 	Upstream *Upstream `json:"upstream,omitempty"`
-	// Sent is the request as a peer gets it.
+	// Sent is the request as the endpoint would receive it.
 	Sent        *Sent        `json:"sent,omitempty"`
 	Profile     *Profile     `json:"profile,omitempty"`
 	Certificate *Certificate `json:"certificate,omitempty"`
-	// Stream is the TCP or UDP service that has the port.
+	// Stream is the TCP or UDP service that listens on the requested port.
 	Stream *services.Service `json:"stream,omitempty"`
-	// Unresolved is the name in a tcp:// or udp:// URL, if the answer is a guess without its address.
+	// Unresolved is the hostname of a tcp:// or udp:// URL. It is set if the name's address is unknown, so that the explanation is a guess.
 	Unresolved string `json:"unresolved,omitempty"`
-	// Problems are those of the objects that the request meets, or that name its host.
+	// Problems are the errors and warnings of the objects that handle the request or mention its hostname.
 	Problems []admin.Problem `json:"problems"`
 	// Hints are further facts that may lead to the cause.
 	Hints []string `json:"hints"`
-	// Revision is that of the state which the proxy decided on.
+	// Revision is the version of the routing state that the proxy used.
 	Revision uint64 `json:"revision,omitempty"`
 }
 
-// Request is what was asked.
+// Request is the request that the user wants explained.
 type Request struct {
 	Method string `json:"method"`
 	URL    string `json:"url"`
-	// Host is the name that the proxy read out of it; Path the path that it matched, decoded and normalised.
+	// Host and Path are the values on which the proxy routed. Path is decoded and normalised.
 	Host   string   `json:"host,omitempty"`
 	Path   string   `json:"path,omitempty"`
 	Client string   `json:"client"`
 	Header []string `json:"header,omitempty"`
 }
 
-// Host is the entry that serves the request's host: the name itself, "*." and its parent, or "" for any host.
+// Host is the virtual host that serves the request. Name is the exact hostname, a wildcard such as "*.example.com", or "" for any host.
 type Host struct {
 	Name string `json:"name"`
 	TLS  bool   `json:"tls"`
 }
 
-// restOfHost is the Match.Type of a request that no rule matches, and that the annotations of the oldest Ingress of its host answer.
+// restOfHost is the Match.Type of a host's fallback route. That route applies the annotations of the host's oldest Ingress to requests
+// that match no rule.
 const restOfHost = "rest"
 
-// Match is the rule that the path meets.
+// Match is the rule that matches the request.
 type Match struct {
-	Type string `json:"type"` // "exact", "prefix", "regex", or "rest" for what no rule matches
+	Type string `json:"type"` // "exact", "prefix", "regex", or "rest" if no rule matches
 	Path string `json:"path"`
-	// When are the conditions on method, headers and query.
+	// When lists the rule's conditions on the method, headers and query.
 	When string `json:"when,omitempty"`
 }
 
-// Source is what the rule came from.
+// Source is the Kubernetes object that defines the matching rule, and the Service to which the rule points.
 type Source struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace"`
@@ -141,26 +143,26 @@ type Source struct {
 	Port      string `json:"port,omitempty"`
 }
 
-// ServiceKey names the Service.
+// ServiceKey returns the namespace and name of the Service.
 func (s *Source) ServiceKey() (key snapshot.Key) {
 	key.Namespace, key.Name = model.Source{Namespace: s.Namespace, Service: s.Service}.ServiceName()
 	return key
 }
 
-// Upstream is who answers.
+// Upstream is the Service port that receives the request. Peers are its endpoints.
 type Upstream struct {
 	ID        string         `json:"id"`
 	Algorithm string         `json:"algorithm,omitempty"`
 	Peers     []luapush.Peer `json:"peers"`
-	// Troubled has the state of those peers that are down or ejected, or have failed recently.
+	// Troubled lists the endpoints that are down or ejected, or have failed recently.
 	Troubled []luapush.PeerView `json:"troubled,omitempty"`
-	// Among are all upstreams that share such requests by weight; this request happened to get ID.
+	// Among lists all upstreams of a weighted traffic split. ID is the upstream that was picked for this request.
 	Among []string `json:"among,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 }
 
-// Sent is the request as a peer gets it.
+// Sent is the request as the endpoint would receive it.
 type Sent struct {
 	Method    string `json:"method"`
 	URI       string `json:"uri"`
@@ -168,11 +170,12 @@ type Sent struct {
 	Rewritten bool   `json:"rewritten"`
 }
 
-// Profile is what nginx does natively for the route.
+// Profile holds the route's proxy settings: the body size limit, timeouts, retries and buffering.
 type Profile struct {
-	Name         string `json:"name,omitempty"` // "" is the default one
+	Name         string `json:"name,omitempty"` // empty for the default profile
 	MaxBodyBytes int64  `json:"maxBodyBytes"`   // 0: no limit
-	// Connect, Send, Read in milliseconds and Tries are the balancer's; all 0 are the defaults (5 s, 60 s, 60 s, 3).
+	// ConnectMs, SendMs and ReadMs are the upstream timeouts, and Tries is the maximum number of attempts. If all are 0, the defaults
+	// apply: 5 s, 60 s, 60 s and 3 attempts.
 	ConnectMs int `json:"connectMs,omitempty"`
 	SendMs    int `json:"sendMs,omitempty"`
 	ReadMs    int `json:"readMs,omitempty"`
@@ -183,42 +186,44 @@ type Profile struct {
 	BuffersResponses bool `json:"buffersResponses,omitempty"`
 }
 
-// Certificate is what the TLS handshake showed.
+// Certificate is the certificate that the proxy presented in the TLS handshake.
 type Certificate struct {
-	// ID is the Secret ("namespace/name"), "default" for the generated one, "" when it is not known any more.
+	// ID is the Secret as "namespace/name". It is "default" for the generated certificate, and "" if the daemon no longer knows the
+	// certificate.
 	ID       string    `json:"id"`
 	Subject  string    `json:"subject"`
 	Names    []string  `json:"names"`
 	NotAfter time.Time `json:"notAfter"`
-	// Fits reports whether it is made for the host of the URL; Expired that its time is over.
+	// Fits reports whether the certificate is valid for the hostname of the URL.
 	Fits    bool `json:"fits"`
 	Expired bool `json:"expired"`
 }
 
-// Proxy answers what only the proxy knows.
+// Proxy queries the running nginx. Explain routes a probe request, and Peers returns the endpoints of an upstream.
 type Proxy interface {
 	Explain(context.Context, luapush.Probe) (luapush.Sighting, error)
 	Peers(ctx context.Context, upstream string) (json.RawMessage, error)
 }
 
-// Knowledge is what the daemon knows. The zero value knows nothing; then the proxy's account is all.
+// DaemonState is the daemon's configuration and its view of the Kubernetes objects. With the zero value, an explanation relies on the
+// proxy alone.
 type Knowledge struct {
 	Listeners []model.Listener
-	// Opened are those of Gateways. They count only without a Result.
+	// GatewayListeners are the sockets that the proxy has opened for Gateways. They are only used while Result is nil.
 	Opened []model.Listener
 	// Settings hold the default profile.
 	Settings model.Settings
-	Result   *compose.Result
+	Result   *compose.Result // the routing model built from Snapshot; nil until the daemon has read the objects
 	Snapshot *snapshot.Snapshot
 	Now      time.Time
-	// History may be nil.
+	// History provides the recent failures of real requests. It may be nil.
 	History History
-	// Observe asks how the streams of a model are served; it may be nil, and so may its result.
+	// Observe fetches the live state of a model's TCP and UDP services. It may be nil, and it may return nil.
 	Observe func(context.Context, *model.Model) services.Observer
 }
 
-// Explain asks the proxy and puts the answer into words. The error wraps ErrQuestion or luapush.ErrProbe when
-// q is not a request, luapush.ErrUnreachable when the proxy does not answer.
+// Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrQuestion
+// or luapush.ErrProbe. If the proxy does not respond, the error wraps luapush.ErrUnreachable.
 func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explanation, error) {
 	p, err := q.parse()
 	if err != nil {
@@ -242,6 +247,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(l)
+	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe.
 	if e.routedByServerName(ctx, port) || e.openToIngresses(port) && e.passedThrough(l) {
 		return e.Explanation, nil
 	}
@@ -265,11 +271,12 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	return e.Explanation, nil
 }
 
+// explainer builds the Explanation of one request step by step.
 type explainer struct {
 	Explanation
 	Knowledge
-	asked parsed
-	seen  luapush.Sighting
+	asked parsed           // the request as the user described it
+	seen  luapush.Sighting // how the proxy handled the probe
 }
 
 func listenerName(l model.Listener) string {
@@ -303,7 +310,7 @@ func (e *explainer) nobodyListens() {
 	}
 }
 
-// upstream names who answers, with its peers as a worker has them.
+// addUpstream adds the chosen upstream, and fetches its current endpoints from an nginx worker.
 func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
 	r := e.seen.Router
 	if r == nil || r.Upstream == nil {
@@ -332,7 +339,7 @@ func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
 	return err
 }
 
-// route fills in what the router found on its way.
+// addRoute adds the listener, host and rule that the router chose, and the settings of that route.
 func (e *explainer) route() {
 	r := e.seen.Router
 	if r == nil {
@@ -349,7 +356,7 @@ func (e *explainer) route() {
 		}
 	}
 	if r.Route != nil && r.Route.Type == restOfHost && e.seen.Status == http.StatusNotFound {
-		r.Route = nil // it has had no answer either
+		r.Route = nil // the fallback route did not handle the request either, so report that nothing matched
 	}
 	v := r.Route
 	if v == nil {
@@ -381,12 +388,12 @@ func (e *explainer) profile(v *luapush.RouteView) {
 	e.Profile.StreamsRequests = profile.Streams()
 	e.Profile.BuffersResponses = profile.Buffering
 	if v.Policy != "" {
-		// The router's own form; what it cannot hold is not shown.
+		// The router encodes the policy as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
 		_, _ = fmt.Sscanf(v.Policy, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
 	}
 }
 
-// maxBody is the cap of the body: the router's, or that of the profile.
+// maxBodyBytes returns the size limit for request bodies. It prefers the router's value, then the model's route, then the default profile.
 func (e *explainer) maxBody() int64 {
 	v := e.seen.Router.Route
 	switch r := e.modelRoute(); {
@@ -398,6 +405,7 @@ func (e *explainer) maxBody() int64 {
 	return e.Settings.DefaultProfile.BodyClass.Bytes()
 }
 
+// modelHost looks up the host that the proxy chose in the daemon's model. It returns nil if there is none.
 func (e *explainer) modelHost() *model.Host {
 	r := e.seen.Router
 	if e.Result == nil || r == nil || r.Host == nil {
@@ -406,7 +414,7 @@ func (e *explainer) modelHost() *model.Host {
 	return hostOf(e.Result.Model.Hosts, model.ParseHostKey(*r.Host))
 }
 
-// hostNamed returns a host of Ingresses, or nil.
+// findIngressHost returns the virtual host that Ingresses define under exactly this name, or nil.
 func hostNamed(hosts []*model.Host, name string) *model.Host {
 	return hostOf(hosts, model.HostKey{Name: model.HostName(name)})
 }
@@ -418,7 +426,8 @@ func hostOf(hosts []*model.Host, key model.HostKey) *model.Host {
 	return nil
 }
 
-// modelRoute is the route as the daemon has it, unless that has changed meanwhile.
+// modelRoute looks up the route that the proxy chose in the daemon's model. It returns nil if no route matched or the route has
+// changed since.
 func (e *explainer) modelRoute() *model.Route {
 	h := e.modelHost()
 	r := e.seen.Router
@@ -434,16 +443,16 @@ func (e *explainer) modelRoute() *model.Route {
 	return nil
 }
 
-// leadsTo reports whether a path of the model is the one that the proxy found.
+// isSamePathMatch reports whether p, from the daemon's model, equals the path match of the route that the proxy found.
 func leadsTo(p model.PathMatch, found *luapush.RouteView) bool {
 	value := p.Value
 	if p.Type == model.PathPrefix {
-		value = strings.TrimRight(value, "/") // as it stands in the proxy
+		value = strings.TrimRight(value, "/") // the proxy stores prefixes without a trailing slash
 	}
 	return string(p.Type) == found.Type && value == found.Path
 }
 
-// certificate says what the handshake showed.
+// addCertificate describes the certificate of the probe's TLS handshake, and adds a hint if clients would reject it.
 func (e *explainer) certificate() {
 	leaf := e.seen.Certificate
 	if leaf == nil || e.seen.Router != nil && e.seen.Router.Closed {
@@ -483,7 +492,8 @@ func (e *explainer) hint(format string, args ...any) {
 	e.Hints = append(e.Hints, fmt.Sprintf(format, args...))
 }
 
-// problems of the objects that the request meets, or that name its host where it met none.
+// addProblems adds the problems of the objects that handle the request. Other Ingresses for the same hostname are included if no route
+// matched, or if their problem is a conflict over a host or path.
 func (e *explainer) problems() {
 	if e.Result == nil {
 		return
@@ -503,14 +513,15 @@ func (e *explainer) problems() {
 		namespace, name, _ := strings.Cut(policy, "/")
 		met[object{snapshot.KindEdgePolicy, namespace, name}] = true
 	}
-	named := map[object]bool{} // by their host
+	named := map[object]bool{}
 	for _, i := range e.ingressesOfHost() {
 		named[object{"Ingress", i.Namespace, i.Name}] = true
 	}
 	if c := e.Certificate; c != nil {
 		ids := []string{c.ID}
 		if h := hostOf(e.Result.Model.Hosts, model.HostName(strings.ToLower(e.asked.name)).In(model.ClassName(e.Class))); h != nil {
-			ids = append(ids, string(h.Certificate)) // which may be why another one is shown
+			// a problem with the host's own Secret may explain why another certificate was presented
+			ids = append(ids, string(h.Certificate))
 		}
 		for _, id := range ids {
 			namespace, name, _ := strings.Cut(id, "/")
@@ -522,15 +533,15 @@ func (e *explainer) problems() {
 		switch {
 		case met[o]:
 		case named[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
-			// It would have liked to serve this request.
+			// Without its problem, this Ingress might have served the request.
 		case e.Source == nil && p.Reason == problem.UnreadableInput:
-			// A file that cannot be read may hold anything, also what is missing here.
+			// The unreadable file might contain the missing route.
 		default:
 			continue
 		}
 		e.Problems = append(e.Problems, assemble.Problem(p))
 	}
-	// What is not served stands before what only might be better.
+	// List errors before warnings.
 	slices.SortStableFunc(e.Problems, func(a, b admin.Problem) int {
 		switch {
 		case a.Warning == b.Warning:
@@ -555,7 +566,7 @@ func (e *explainer) slices(s *Source) []*snapshot.EndpointSlice {
 	return found
 }
 
-// ingressesOfHost are those that name the host of the request, served or not.
+// ingressesOfHost returns the Ingresses that have a rule for the request's hostname, including Ingresses that are not served.
 func (e *explainer) ingressesOfHost() []*snapshot.Ingress {
 	if e.Snapshot == nil {
 		return nil

@@ -7,17 +7,19 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// History knows how real requests have failed. The probe cannot find that out, because it contacts no pod and counts against no limit.
+// History provides the recent failures of real requests. `headgate explain` only sends a probe, which is a dry run of a request. A
+// probe cannot reveal such failures, because it contacts no pod and does not count against any limit.
 type History interface {
 	Failures() []failure.Summary
 	LastError(address string) *failure.EndpointError
 }
 
-// addFailures names the reason of the probe's own error, and lists the recent failures of its route.
+// addFailures adds the failure reason of the probe, if it failed, and the recent failures of real requests on the same route.
 func (e *explainer) addFailures() {
 	if e.Outcome == Failure {
 		e.FailureReason = e.seen.Reason
-		if e.FailureReason == "" && e.Status == http.StatusRequestEntityTooLarge { // nginx has refused it before Lua could
+		// nginx rejected the body before Lua could set a reason
+		if e.FailureReason == "" && e.Status == http.StatusRequestEntityTooLarge {
 			e.FailureReason = failure.BodyTooLarge
 		}
 	}
@@ -32,6 +34,7 @@ func (e *explainer) addFailures() {
 	}
 }
 
+// troubledEndpoints returns the endpoints that are down, are ejected from load balancing, or have a recent error.
 func (e *explainer) troubledEndpoints(all []luapush.PeerView) (troubled []luapush.PeerView) {
 	for _, endpoint := range all {
 		if e.History != nil {

@@ -16,13 +16,13 @@ import (
 	"headgate/sync/assemble"
 )
 
-// The reasons of listeners of Gateways.
+// These reasons for a failed request only occur on the listeners of Gateway API Gateways.
 const (
-	Misdirected      Reason = "Misdirected"      // the host belongs to another listener than the TLS handshake
-	ConnectionClosed Reason = "ConnectionClosed" // the connection is closed without an answer
+	Misdirected      Reason = "Misdirected"      // the Host header and the TLS server name select different listeners
+	ConnectionClosed Reason = "ConnectionClosed" // the connection is closed without a response
 )
 
-// Gateway is the listener of a Gateway that takes the request. Objects are named "namespace/name".
+// Gateway identifies the Gateway listener that receives the request being explained. Objects are named "namespace/name".
 type Gateway struct {
 	// Name is "" if the daemon does not know the Gateway of a ListenerSet.
 	Name        string `json:"name"`
@@ -30,6 +30,7 @@ type Gateway struct {
 	Listener    string `json:"listener"`
 }
 
+// addGatewayListener sets e.Gateway. If a ListenerSet owns the listener, the parent Gateway is taken from the ListenerSet's status.
 func (e *explainer) nameListener(id model.ListenerID) {
 	if id == "" {
 		return
@@ -51,7 +52,7 @@ func (e *explainer) nameListener(id model.ListenerID) {
 	}
 }
 
-// object returns nil if it is not known.
+// findSourceObject returns the Kubernetes object that s refers to, or nil if the daemon does not know it.
 func (e *explainer) object(s *Source) snapshot.Object {
 	kind, known := snapshot.KindNamed(s.Kind)
 	if !known || e.Snapshot == nil {
@@ -60,7 +61,7 @@ func (e *explainer) object(s *Source) snapshot.Object {
 	return kind.Find(e.Snapshot, snapshot.Key{Namespace: s.Namespace, Name: s.Name})
 }
 
-// nameSource adds where the object stands.
+// addSource records the object that defines the matching route, and where that object was read from.
 func (e *explainer) nameSource(s Source) {
 	e.Source = &s
 	if o := e.object(e.Source); o != nil {
@@ -68,7 +69,7 @@ func (e *explainer) nameSource(s Source) {
 	}
 }
 
-// nameRule adds the rule of an HTTPRoute or GRPCRoute, and the backends that share its requests.
+// addRule records which rule of an HTTPRoute or GRPCRoute matched. If the rule splits its traffic by weight, a hint lists the shares.
 func (e *explainer) nameRule() {
 	r := e.modelRoute()
 	if r == nil || r.Rule == 0 {
@@ -78,6 +79,7 @@ func (e *explainer) nameRule() {
 	route := e.object(e.Source)
 	version := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
+	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
 	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
 		route = s.Fallback
 		version = " of " + gatewayapi.ServedRules(s.Fallback)
@@ -89,6 +91,8 @@ func (e *explainer) nameRule() {
 	if r.Variant.Number == 0 {
 		return
 	}
+	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1, so the slice below
+	// starts at the rule's first variant.
 	routes := e.modelHost().Routes
 	var shares []string
 	for _, v := range model.Variants(routes[slices.Index(routes, r)+1-int(r.Variant.Number):]) {
@@ -103,9 +107,11 @@ func (e *explainer) nameRule() {
 	e.hint("the rule shares its requests by weight, and this is one pick: %s", strings.Join(shares, ", "))
 }
 
+// explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
 func (e *explainer) refusedByListener() {
 	r := e.seen.Router
-	switch e.Reason, e.Why = HostNotFound, r.Refusal; {
+	e.Reason, e.Why = HostNotFound, r.Refusal
+	switch {
 	case r.Closed:
 		e.Status = 0
 		e.Reason = ConnectionClosed
@@ -115,7 +121,8 @@ func (e *explainer) refusedByListener() {
 	}
 }
 
-// noRuleOnListener lists the matches that were tried, those of less specific host names too.
+// explainNoMatchingRule sets the reason for a request that matches no rule on its listener. A hint lists the rules that were tried,
+// including the rules of less specific hostnames such as wildcards.
 func (e *explainer) noRuleOnListener() {
 	id := model.ListenerID(e.seen.Router.Listener)
 	if e.Host == nil {
@@ -131,7 +138,7 @@ func (e *explainer) noRuleOnListener() {
 	var matches []string
 	for _, h := range e.hostsOn(id, e.Request.Host) {
 		for _, r := range h.Routes {
-			if !r.Variant.Follows() {
+			if !r.Variant.Follows() { // list a rule with a traffic split only once
 				matches = append(matches, model.Match{Path: r.Match.Path, When: redact.Hider(redact.Blank).Conditions(r.Match.When)}.String())
 			}
 		}
@@ -142,7 +149,8 @@ func (e *explainer) noRuleOnListener() {
 	e.hint("its rules are: %s", strings.Join(matches, "; "))
 }
 
-// gatewayProblems adds, for a request that has met no route, the problems of the listeners and routes that are written for it.
+// addGatewayProblems helps with a request that matched no route. It adds the problems of the listeners and routes that were meant to
+// serve the request's hostname and port.
 func (e *explainer) gatewayProblems() {
 	if e.Result == nil || e.Snapshot == nil || e.Source != nil {
 		return
