@@ -18,6 +18,8 @@ func (w *stalledWriter) Write(p []byte) (int, error) {
 	return w.written.Write(p)
 }
 
+// While the log's destination blocks, logging must not block. The test overfills the queue by seven lines, and expects a final line
+// that reports them as dropped.
 func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
 	for name, newHandler := range map[string]func(*Queue, io.Writer) slog.Handler{
 		"writer":  func(q *Queue, w io.Writer) slog.Handler { return slog.NewTextHandler(q.Writer(w), nil) },
@@ -28,12 +30,13 @@ func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
 			destination := &stalledWriter{resume: make(chan struct{})}
 			log := slog.New(newHandler(&queue, destination)).With("component", "test")
 			queue.OnRecovery = func(dropped int) { log.Warn("dropped", "lines", dropped) }
+			// The slice changes after each call. A queued line must keep the value that the slice had when the line was logged.
 			changing := []int{0}
-			for i := range 1 + capacity + 7 { // one line is being written
+			for i := range 1 + capacity + 7 { // the first line is stuck in Write, and does not occupy the queue
 				changing[0] = i
 				log.Info("line", "value", changing)
 			}
-			queue.Flush() // gives up
+			queue.Flush() // times out, because the destination is stalled
 			close(destination.resume)
 			queue.Flush()
 			lines := strings.Split(strings.TrimSpace(destination.written.String()), "\n")

@@ -2,7 +2,7 @@ package metric
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Buckets counts the observations of a histogram between scrapes. It is safe for concurrent use. Histogram gives it a name.
+// Buckets holds the counts of a histogram. It is safe for concurrent use. Pass it to Histogram to expose it under a metric name.
 type Buckets struct{ histogram prometheus.Histogram }
 
 // NewBuckets returns buckets whose upper bounds double. For example, NewBuckets(0.5, 3) has the bounds 0.5, 1 and 2.

@@ -46,7 +46,7 @@ func UnixListeners(path string) ([]uint64, error) {
 		return nil, fmt.Errorf("list unix sockets: %w", err)
 	}
 	const flagsColumn, inodeColumn, pathColumn = 3, 6, 7
-	const listening = "00010000"
+	const listening = "00010000" // the kernel's flag __SO_ACCEPTCON
 	var inodes []uint64
 	for line := range strings.Lines(string(table)) {
 		fields := strings.Fields(line)

@@ -1,8 +1,8 @@
 // Package rawio reads and writes sockets that carry a few small messages many times a second, such as heartbeats.
 //
-// An ordinary system call in an otherwise idle Go process wakes the runtime's monitor thread, which then polls every 20 µs and costs more than
-// the message. These calls never block in the kernel, so the runtime need not know of them. Reads still wait in Go's poller, and obey deadlines
-// and Close.
+// In an otherwise idle Go process, an ordinary system call wakes the runtime's monitor thread (sysmon). That thread then polls every
+// 20 µs, which costs more CPU than the message. This package uses raw system calls, which bypass the runtime. That is safe because the
+// sockets are non-blocking. Reads still wait in Go's network poller, so deadlines and Close work as usual.
 package rawio
 
 import (
@@ -17,13 +17,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrFull means that the socket's buffer had no room for the whole message. A stream may have taken a part of it.
+// ErrFull means that the send buffer had no room for the whole message. On a stream socket, part of the message may have been sent.
 var ErrFull = errors.New("the send buffer is full")
 
-// Conn is a view of a non-blocking file, which its owner closes. It is safe for concurrent use.
+// Conn wraps a non-blocking socket or file. The caller remains responsible for closing it. A Conn is safe for concurrent use.
 type Conn struct{ raw syscall.RawConn }
 
-// New returns the view of an open socket or file that Go's poller watches.
+// New wraps an open socket or file, which must be registered with Go's poller.
 func New(c syscall.Conn) (Conn, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -32,7 +32,7 @@ func New(c syscall.Conn) (Conn, error) {
 	return Conn{raw}, nil
 }
 
-// Read implements io.Reader. An empty datagram looks like the end of a stream.
+// Read implements io.Reader. It returns io.EOF for an empty datagram, too.
 func (c Conn) Read(b []byte) (int, error) {
 	n, err := c.await("read", func(fd uintptr) (uintptr, syscall.Errno) {
 		n, _, errno := unix.RawSyscall(unix.SYS_READ, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
@@ -44,7 +44,7 @@ func (c Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// ReadFrom waits for a UDP datagram. IPv4 senders have IPv4 addresses, and a zone is the index of its interface.
+// ReadFrom waits for a UDP datagram. It returns IPv4-mapped senders as plain IPv4, and an IPv6 zone as an interface index.
 func (c Conn) ReadFrom(b []byte) (int, netip.AddrPort, error) {
 	var from sockaddr
 	n, err := c.await("recvfrom", func(fd uintptr) (uintptr, syscall.Errno) {
@@ -56,7 +56,7 @@ func (c Conn) ReadFrom(b []byte) (int, netip.AddrPort, error) {
 	return n, from.addrPort(), err
 }
 
-// await repeats the call whenever the file becomes readable, until it has a result.
+// readWhenReady runs a read system call, and repeats it after EAGAIN once the file is readable. name is the call's name for errors.
 func (c Conn) await(name string, call func(fd uintptr) (uintptr, syscall.Errno)) (int, error) {
 	var n uintptr
 	var errno syscall.Errno
@@ -73,7 +73,7 @@ func (c Conn) await(name string, call func(fd uintptr) (uintptr, syscall.Errno))
 	return int(n), nil
 }
 
-// Send sends on a connected or bound socket. It never waits: see ErrFull.
+// Send sends on a connected or bound socket. Instead of waiting for buffer space, it returns ErrFull.
 func (c Conn) Send(b []byte) error { return c.send(b, nil) }
 
 // SendTo is Send for a UDP datagram to an address.

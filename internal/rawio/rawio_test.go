@@ -22,6 +22,7 @@ func view(t *testing.T, c syscall.Conn) Conn {
 	return v
 }
 
+// listen opens a UDP socket, and returns it with its port.
 func listen(t *testing.T, at string) (Conn, uint16) {
 	t.Helper()
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(at)))
@@ -62,6 +63,7 @@ func TestZones(t *testing.T) {
 	}
 }
 
+// TestStreamSocket checks the errors of a stream: a read deadline, a full send buffer, and a closed peer.
 func TestAStream(t *testing.T) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -82,9 +84,10 @@ func TestAStream(t *testing.T) {
 		err = sender.Send(message)
 	}
 	if !errors.Is(err, ErrFull) {
-		t.Errorf("sending to somebody who does not read ends with %v", err)
+		t.Errorf("sending to a peer that does not read ends with %v", err)
 	}
 	_ = left.Close()
+	// Everything must arrive, except for the last message, which got ErrFull.
 	if all, err := io.ReadAll(receiver); err != nil || len(all) < sent-1000 {
 		t.Errorf("read %d of %d bytes: %v", len(all), sent-1000, err)
 	}

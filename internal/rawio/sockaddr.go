@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sockaddr is a struct sockaddr_in (ip(7)) or sockaddr_in6 (ipv6(7)). A UDP socket for both families accepts either.
+// sockaddr holds the bytes of a C struct sockaddr_in (ip(7)) or sockaddr_in6 (ipv6(7)). A dual-stack UDP socket accepts either.
 type sockaddr [unix.SizeofSockaddrInet6]byte
 
-// These are the offsets of the fields that follow the family.
+// These are the byte offsets of the struct's fields. The address family is at offset 0.
 const (
 	portAt  = 2
 	ipv4At  = 4
@@ -36,7 +36,7 @@ func sockaddrOf(a netip.AddrPort) (s sockaddr, err error) {
 	return s, err
 }
 
-// scopeOf returns the index of the interface that a zone names or numbers.
+// scopeOf converts an IPv6 zone, such as "eth0" or "2", into an interface index.
 func scopeOf(zone string) (int, error) {
 	if zone == "" {
 		return 0, nil

@@ -6,11 +6,10 @@ import (
 	"strings"
 )
 
-// plain is what every shell leaves as it is.
+// needsNoQuotes matches text without any character that is special to a shell.
 var plain = regexp.MustCompile(`^[A-Za-z0-9_./:@%+,=-]+$`)
 
-// Word writes text so that a shell reads it back as one word: between single quotes where it must be (POSIX, Shell Command
-// Language, section 2.2.2).
+// Quote returns text as a single shell word. It adds single quotes only if necessary (POSIX Shell Command Language, section 2.2.2).
 func Word(text string) string {
 	if plain.MatchString(text) {
 		return text

@@ -23,10 +23,11 @@ func TestWord(t *testing.T) {
 	}
 }
 
+// A real shell must turn the quoted text back into the original. The "." in the format would reveal a split into several words.
 func TestAShellReadsItBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[ -~\n\täöü✓]{0,20}`).Draw(t, "text")
-		out, err := exec.Command("sh", "-c", "printf %s. "+Word(text)).Output() //nolint:gosec // that is what is tested
+		out, err := exec.Command("sh", "-c", "printf %s. "+Word(text)).Output() //nolint:gosec // passing random text to a shell is the point of the test
 		if got, _ := strings.CutSuffix(string(out), "."); err != nil || got != text {
 			t.Fatalf("%q came back as %q, %v", text, got, err)
 		}

@@ -1,5 +1,5 @@
-// Package shutdown orders the shutdown of a process such as the VIP process. Goroutines run in stages, and a stage is stopped only after
-// the stages that depend on it have finished.
+// Package shutdown stops the goroutines of a process in a defined order. The goroutines are grouped into stages, each with its own
+// context. A stage is cancelled only after all goroutines of the previous stage have returned.
 package shutdown
 
 import (
@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Go runs functions on g until ctx ends, and calls next when all have returned. next cancels the following stage. An error of one function
-// ends the context of g.
+// StartStage runs each task in g with the stage's context. When all tasks have returned, it calls cancelNextStage.
+// As usual for an errgroup, an error of any task cancels the group's context.
 func Go(ctx context.Context, g *errgroup.Group, next func(), runs ...func(context.Context) error) {
 	var left sync.WaitGroup
 	left.Add(len(runs))

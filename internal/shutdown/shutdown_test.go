@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Each stage goes on until the one before has ended as a whole, whether it was told to or failed.
+// The second stage must keep running until every task of the first stage has returned. That holds whether the shutdown begins with a
+// cancellation or with a failed task.
 func TestOrder(t *testing.T) {
 	failure := errors.New("failed")
 	for _, c := range []struct {
@@ -26,6 +27,7 @@ func TestOrder(t *testing.T) {
 			var mu sync.Mutex // guards ended
 			var ended []string
 			slow := make(chan struct{})
+			// newTask returns a task that runs until its stage is cancelled, then waits for the optional channel, and records its name.
 			part := func(name string, wait <-chan struct{}) func(context.Context) error {
 				return func(ctx context.Context) error {
 					<-ctx.Done()

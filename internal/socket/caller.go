@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// userHeader names the person behind a request. The kernel cannot: root connects as the owner of the socket (see Dial).
+// userHeader carries the name of the person who sends a request over a Unix socket. The socket's peer credentials are not enough,
+// because root switches to the socket's owner before it connects (see Dial).
 const userHeader = "X-Headgate-User"
 
 type (
@@ -24,12 +25,12 @@ func withConnection(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connectionKey{}, c)
 }
 
-// OnBehalfOf makes the requests of ctx name who, instead of the user of this process.
+// OnBehalfOf returns a context whose requests carry the given name instead of the name of this process's user.
 func OnBehalfOf(ctx context.Context, who string) context.Context {
 	return context.WithValue(ctx, behalfKey{}, who)
 }
 
-// Introduce adds the caller's name to a request that may change something.
+// SetUserHeader adds the caller's name to a request, unless it is a read-only GET. Under sudo, it uses the original user's name.
 func Introduce(r *http.Request) {
 	if r.Method == http.MethodGet {
 		return
@@ -43,8 +44,8 @@ func Introduce(r *http.Request) {
 	r.Header.Set(userHeader, strconv.QuoteToASCII(who))
 }
 
-// Caller names who sent a request to a unix socket of Serve: "headgate (pid 7) for alice". User and PID come from the kernel.
-// The part after "for" is the caller's own claim.
+// Caller describes the sender of a request that Serve has received, for example as "headgate (pid 7) for alice".
+// The user and the PID come from the kernel. The name after "for" comes from the header, and is not verified.
 func Caller(r *http.Request) string {
 	peer := peerOf(r.Context())
 	if peer == nil {
@@ -70,7 +71,7 @@ func peerOf(ctx context.Context) (peer *unix.Ucred) {
 		return nil
 	}
 	if raw, err := conn.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // a closed connection has no peer
+		_ = raw.Control(func(fd uintptr) { // if the connection is closed, peer stays nil
 			if found, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
 				peer = found
 			}

@@ -12,8 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dial connects to the unix socket at path. Root connects as the owner of the socket or its folder, so that this user cannot redirect root, by
-// a link, to a socket that is closed to them.
+// Dial connects to the Unix socket at path.
+//
+// If root dials a path that another user controls, Dial connects with that user's permissions. Otherwise the user could replace the
+// socket with a symlink, and make root send requests to a socket that the user may not access.
 func Dial(ctx context.Context, path string) (net.Conn, error) {
 	owner, other := ownerOf(path)
 	if !other || unix.Geteuid() != 0 {
@@ -25,22 +27,22 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	}
 	answers := make(chan answer)
 	go func() {
-		// Never unlocked: the thread, whose groups have changed, ends with this goroutine.
+		// The thread is never unlocked, so Go does not reuse it with its changed groups.
 		runtime.LockOSThread()
 		var a answer
 		if a.err = become(owner); a.err == nil {
 			a.conn, a.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
-		// The thread outlives the answer, and for good if it is the main thread. Calls that change all threads, such as
-		// syscall.Setregid, end the process unless every thread may make them.
-		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed: the saved user is root
+		// Switch back to root, because the thread lives on for a moment, or forever if it is the main thread.
+		// Calls that apply to all threads, such as syscall.Setregid, crash the process if one thread lacks the permission.
+		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed, because the saved UID is still 0
 		answers <- a
 	}()
 	a := <-answers
 	return a.conn, a.err
 }
 
-// ownerOf returns the user who controls the path; ok is false if that is only root.
+// ownerOf finds a user other than root who owns the path or its folder. ok is false if there is no such user.
 func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 	for _, p := range []string{path, filepath.Dir(path)} {
 		if unix.Lstat(p, &owner) == nil && owner.Uid != 0 {
@@ -50,11 +52,13 @@ func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 	return owner, false
 }
 
-// unchanged is the -1 of setresuid(2).
+// unchanged is the argument -1, which makes setresuid(2) and setresgid(2) keep an ID.
 const unchanged = ^uintptr(0)
 
-// become gives this thread the effective user and group of a file. The functions of the standard library would change the whole process.
+// switchThreadTo sets this thread's effective user and group to the owner of a file, and clears its supplementary groups.
+// It uses raw system calls, because the standard library would change all threads.
 func become(owner unix.Stat_t) error {
+	// The calls are setgroups(0, NULL), setresgid(-1, gid, -1) and setresuid(-1, uid, -1).
 	for _, call := range []struct {
 		name         string
 		number, a, b uintptr
@@ -70,8 +74,8 @@ func become(owner unix.Stat_t) error {
 	return nil
 }
 
-// Client speaks HTTP to the socket at path, with a connection for each request. timeout bounds a request with its answer; 0 leaves that to its
-// context. It follows no redirects, which would let the server choose what is asked.
+// Client returns an HTTP client for the socket at path, which opens a new connection for each request. timeout covers a request and
+// its response; 0 means no timeout. The client follows no redirects, because the server could use them to trigger other requests.
 func Client(path string, timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, CheckRedirect: NoRedirect, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -79,5 +83,5 @@ func Client(path string, timeout time.Duration) *http.Client {
 	}}
 }
 
-// NoRedirect is for http.Client.CheckRedirect: see Client.
+// NoRedirect is an http.Client.CheckRedirect function that disables redirects.
 func NoRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -12,26 +12,27 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// asked is a socket of root's that answers, in a folder that everybody may enter.
+// serveAsRoot serves h on a socket that belongs to root, in a folder that all users can enter.
 func asked(t *testing.T, h http.HandlerFunc) (p place, end func()) {
 	t.Helper()
-	needs.OrSkip(t, needs.Root()) // only root may connect as somebody else
+	needs.OrSkip(t, needs.Root()) // only root can connect as another user
 	p = newPlace(t)
 	for d := filepath.Dir(p.socket); d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // see above
+		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // other users must reach the socket
 			t.Fatal(err)
 		}
 	}
 	return p, p.serve(t, h)
 }
 
-// TestRootFollowsNobody: a link to a socket that its owner may not ask leads nowhere, and one that the user may ask answers.
+// If root dials another user's symlink, it must connect with that user's permissions. So the connection fails while the target socket
+// belongs to root, and succeeds once it belongs to the user.
 func TestRootFollowsNobody(t *testing.T) {
 	const somebody = 4711
 	p, end := asked(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	defer end()
 	if status, _, err := p.ask(t, "/"); err != nil || status != http.StatusNoContent {
-		t.Fatalf("root's own: %d, %v", status, err)
+		t.Fatalf("root's own socket: %d, %v", status, err)
 	}
 	his := place{socket: filepath.Join(filepath.Dir(p.socket), "link")}
 	if err := errors.Join(os.Symlink(p.socket, his.socket), os.Lchown(his.socket, somebody, somebody)); err != nil {
@@ -45,10 +46,10 @@ func TestRootFollowsNobody(t *testing.T) {
 	}
 	for _, way := range []place{p, his} {
 		if status, _, err := way.ask(t, "/"); err != nil || status != http.StatusNoContent {
-			t.Errorf("%s, which is his: %d, %v", way.socket, status, err)
+			t.Errorf("%s, which the other user owns: %d, %v", way.socket, status, err)
 		}
 	}
-	// A thread that stays another user makes the next change of the process's group fatal.
+	// Dial must switch its thread back to root. Otherwise Setregid, which applies to all threads, would crash the process.
 	for range 200 {
 		conn, err := Dial(t.Context(), p.socket)
 		if err != nil {
@@ -63,7 +64,7 @@ func TestRootFollowsNobody(t *testing.T) {
 	}
 }
 
-// Whoever else may use a socket, such as a member of its group, must not install plugins.
+// FromOwner protects privileged requests, such as installing a plugin. It must reject other users who may connect to the socket.
 func TestFromOwner(t *testing.T) {
 	p, end := asked(t, func(w http.ResponseWriter, r *http.Request) {
 		if !FromOwner(r) {

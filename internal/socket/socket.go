@@ -1,5 +1,6 @@
-// Package socket serves and calls HTTP on a unix socket that one process at a time holds. Open takes a lock beside the socket, and Ask is the
-// client. The mode of their folder decides who may call. The package defines no routes.
+// Package socket provides the server and the client for HTTP over a Unix socket, such as the daemon's admin socket.
+// A lock file makes sure that only one process serves a socket. The permissions of the socket's folder decide who may connect.
+// The package defines no HTTP routes.
 package socket
 
 import (
@@ -21,18 +22,18 @@ import (
 
 // HeldError reports that another process holds the lock.
 type HeldError struct {
-	Lock string // its path
-	PID  string // as the holder wrote it down; "" when it has not yet
+	Lock string // path of the lock file
+	PID  string // read from the lock file; "" if the holder has not written it yet
 }
 
 // Error implements error.
 func (e *HeldError) Error() string { return fmt.Sprintf("PID %s holds %s", e.PID, e.Lock) }
 
-// Claim takes the lock and writes this process's PID into it. Closing the file releases the lock, as does the end of the process. The file
-// must stay, because otherwise two processes could lock two files of one name. The error is a *HeldError, or wraps fs.ErrNotExist if there is
-// no folder.
+// AcquireLock locks the file at path, and writes this process's PID into it. Closing the file or exiting releases the lock.
+// Never delete the file, because two processes could then each lock a different file of the same name.
+// It returns a *HeldError if another process has the lock, and wraps fs.ErrNotExist if the folder is missing.
 func Claim(path string) (*os.File, error) {
-	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) //nolint:gosec // the group may read who runs
+	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) //nolint:gosec // the group may read the PID
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
@@ -54,8 +55,8 @@ func Claim(path string) (*os.File, error) {
 	return lock, nil
 }
 
-// lockExclusively fails at once if another process has claimed the lock. It waits if the lock is only shared, because Holder shares it
-// for a moment, for example when `headgate status` runs while the daemon starts.
+// lockExclusively fails at once if another process has an exclusive lock. It retries if there is only a shared lock, because Holder
+// takes such a lock for a moment, for example when `headgate status` runs while the daemon starts.
 func lockExclusively(fd int) error {
 	deadline := time.Now().Add(2 * time.Second)
 	retry := time.NewTicker(5 * time.Millisecond)
@@ -66,7 +67,7 @@ func lockExclusively(fd int) error {
 			return err
 		}
 		if err := unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB); err != nil {
-			return err // another process has claimed it
+			return err // even a shared lock fails, so the other lock is exclusive
 		}
 		if err := unix.Flock(fd, unix.LOCK_UN); err != nil {
 			return err
@@ -75,39 +76,42 @@ func lockExclusively(fd int) error {
 	}
 }
 
-// noted gives the PID that the lock's holder wrote into it.
+// readPID returns the PID that the holder has written into the lock file.
 func noted(lock *os.File) string {
 	text := make([]byte, 20)
 	n, _ := lock.ReadAt(text, 0) // the PID is only for messages
 	return strings.TrimSpace(string(text[:n]))
 }
 
-// Holder gives the PID of the process that holds the lock, or "" when none is known to.
+// Holder returns the PID of the process that holds the lock, or "" if the lock is free or unreadable.
 func Holder(path string) string {
-	lock, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // our own; a pipe must not hold us up
+	// O_NONBLOCK keeps the call from hanging if the path is a FIFO.
+	lock, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // headgate's own lock file
 	if err != nil {
 		return ""
 	}
-	defer func() { _ = lock.Close() }()                                                                  // which gives up the lock, too, if it was free
+	defer func() { _ = lock.Close() }()
+
+	// Test for an exclusive lock by trying a shared lock. If that succeeds, closing the file releases it again.
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) { //nolint:gosec // a file descriptor fits
 		return ""
 	}
 	return noted(lock)
 }
 
-// Socket is a lock with its listener.
+// Socket is a listening Unix socket together with its lock file.
 type Socket struct {
 	lock     *os.File
 	listener net.Listener
 }
 
-// Open takes the lock and listens at path, in an existing folder. The socket has mode 0660. The errors are those of Claim and of listening.
+// Open acquires the lock, and listens at path with mode 0660. The folder must exist. See AcquireLock for the errors of locking.
 func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	lock, err := Claim(lockPath)
 	if err != nil {
 		return nil, err
 	}
-	// We hold the lock, so an existing socket is that of a dead process.
+	// This process holds the lock, so an existing socket file was left by a dead process.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.Join(fmt.Errorf("remove the dead socket: %w", err), lock.Close())
 	}
@@ -115,21 +119,20 @@ func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on the socket: %w", err), lock.Close())
 	}
-	if err := os.Chmod(path, 0o660); err != nil { //nolint:gosec // see the folder
+	if err := os.Chmod(path, 0o660); err != nil { //nolint:gosec // the folder's permissions restrict access
 		return nil, errors.Join(fmt.Errorf("protect the socket: %w", err), listener.Close(), lock.Close())
 	}
 	return &Socket{lock, listener}, nil
 }
 
-// Serve answers on the socket as the function Serve does; then the socket is removed.
+// Serve serves HTTP on the socket until ctx ends, and then removes the socket file.
 func (s *Socket) Serve(ctx context.Context, h http.Handler) error { return Serve(ctx, s.listener, h) }
 
-// Close gives the socket and the claim up. It may be called again.
+// Close closes the socket and releases the lock. It is safe to call twice.
 func (s *Socket) Close() error {
 	return errors.Join(open(s.listener.Close()), open(s.lock.Close()))
 }
 
-// open ignores the error of closing twice.
 func open(err error) error {
 	if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrClosed) {
 		return nil
@@ -137,20 +140,20 @@ func open(err error) error {
 	return err
 }
 
-// Serve runs an HTTP server on l until ctx ends; then running requests have a second, and it returns nil. It has no write
-// deadline: a CPU profile takes its time.
+// Serve runs an HTTP server on l until ctx ends. It then gives running requests one second to finish, and returns nil.
+// The server has no write timeout, because responses such as a CPU profile take long.
 func Serve(ctx context.Context, l net.Listener, h http.Handler) error {
 	return Run(ctx, l, NewServer(h))
 }
 
-// NewServer makes the server of Serve, for a caller that changes its settings before Run.
+// NewServer returns the server that Serve would use, so that a caller can change its settings and pass it to Run.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
 }
 
-// Run is Serve with a server of NewServer.
+// Run is like Serve, but uses the given server.
 func Run(ctx context.Context, l net.Listener, server *http.Server) error {
-	ended := make(chan error, 1) // so that the goroutine ends even when nobody reads
+	ended := make(chan error, 1) // buffered, so that the goroutine never blocks
 	go func() { ended <- server.Serve(l) }()
 	select {
 	case err := <-ended:
@@ -160,13 +163,13 @@ func Run(ctx context.Context, l net.Listener, server *http.Server) error {
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if server.Shutdown(grace) != nil {
-		_ = server.Close() // what still runs is cut off
+		_ = server.Close() // abort the remaining requests
 	}
 	<-ended
 	return nil
 }
 
-// WriteJSON answers with v, indented: people read it, too.
+// WriteJSON responds with v as JSON, indented for human readers.
 func WriteJSON(w http.ResponseWriter, status int, v any) {
 	body, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -175,21 +178,21 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
+	_, _ = w.Write(append(body, '\n')) // an error means that the client has disconnected
 }
 
-// Question is a request to the process that listens at Socket.
+// Request is an HTTP request to the process that listens at Socket.
 type Question struct {
 	Socket  string
 	Method  string
-	Path    string // with its query: "/v1/status"
+	Path    string // including any query, such as "/v1/status"
 	Header  http.Header
-	Body    io.Reader     // nil: none
-	Timeout time.Duration // of the whole; 0: none but that of ctx
-	Most    int64         // bytes of the answer that are read
+	Body    io.Reader     // may be nil
+	Timeout time.Duration // for the request and its response; 0 means no timeout
+	Most    int64         // a longer response body is truncated
 }
 
-// Ask sends the request, and returns the status and the body of the answer. Reason explains an error.
+// Call sends the request, and returns the status code and the body of the response.
 func Ask(ctx context.Context, q Question) (int, []byte, error) {
 	request, err := http.NewRequestWithContext(ctx, q.Method, "http://headgate"+q.Path, q.Body)
 	if err != nil {
@@ -201,12 +204,12 @@ func Ask(ctx context.Context, q Question) (int, []byte, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	defer func() { _ = res.Body.Close() }() // read to its end
+	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(res.Body, q.Most))
 	return res.StatusCode, body, err
 }
 
-// Reason explains an error of Ask. absent is the text for a socket that is missing, or that nobody listens on.
+// DescribeError turns an error of Call into a message for the user. It returns notRunning if no process listens on the socket.
 func Reason(err error, absent string) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):

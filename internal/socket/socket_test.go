@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// place is a folder with the two paths.
+// socketPaths holds the paths of a socket and its lock file.
 type place struct{ socket, lock string }
 
 func newPlace(t *testing.T) place {
@@ -30,7 +30,7 @@ func newPlace(t *testing.T) place {
 	return place{filepath.Join(dir, "s"), filepath.Join(dir, "lock")}
 }
 
-// serve answers with h, and gives what ends that.
+// serve serves h on the socket, and returns a function that stops the server.
 func (p place) serve(t *testing.T, h http.HandlerFunc) (end func()) {
 	t.Helper()
 	s, err := Open(t.Context(), p.socket, p.lock)
@@ -49,6 +49,7 @@ func (p place) serve(t *testing.T, h http.HandlerFunc) (end func()) {
 	}
 }
 
+// get returns the status code and the first 100 bytes of the body.
 func (p place) ask(t *testing.T, path string) (int, string, error) {
 	t.Helper()
 	status, body, err := Ask(t.Context(), Question{Socket: p.socket, Method: http.MethodGet, Path: path, Timeout: 10 * time.Second, Most: 100})
@@ -73,10 +74,10 @@ func TestOneHolds(t *testing.T) {
 	}
 	var held *HeldError
 	if _, err := Open(t.Context(), p.socket, p.lock); !errors.As(err, &held) || held.PID != me || held.Lock != p.lock {
-		t.Errorf("the second one: %v", err)
+		t.Errorf("a second Open returned %v, want a HeldError", err)
 	}
 	if _, _, err := p.ask(t, "/"); err != nil {
-		t.Errorf("the first one answers no more: %v", err)
+		t.Errorf("the first server no longer responds: %v", err)
 	}
 	end()
 	if _, err := os.Stat(p.socket); !errors.Is(err, fs.ErrNotExist) {
@@ -85,10 +86,11 @@ func TestOneHolds(t *testing.T) {
 	if got := Holder(p.lock); got != "" {
 		t.Errorf("after the end: held by %q", got)
 	}
+	// The socket can be opened again. The trailing () stops the server.
 	p.serve(t, http.NotFound)()
 }
 
-// What a killed process left does not keep the next one out.
+// The socket file and the lock file of a killed process must not block the next process.
 func TestWhatADeadOneLeft(t *testing.T) {
 	p := newPlace(t)
 	l, err := net.Listen("unix", p.socket)
@@ -119,14 +121,14 @@ func TestOpenRefuses(t *testing.T) {
 		t.Errorf("no folder: %v", err)
 	}
 	if _, err := Open(t.Context(), p.socket+strings.Repeat("x", 200), p.lock); err == nil {
-		t.Error("a path that is too long for a socket")
+		t.Error("Open accepted a path that is too long for a socket")
 	}
 	if got := Holder(p.lock); got != "" {
 		t.Errorf("the lock is still held by %q", got)
 	}
 }
 
-// A request that runs when the end comes has a second, and no more.
+// At shutdown, a running request gets one second to finish, and is then aborted.
 func TestTheEndWaitsForRequestsNotForEver(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -152,7 +154,7 @@ func TestTheEndWaitsForRequestsNotForEver(t *testing.T) {
 				answered <- fmt.Sprintf("%s, answered %t", body, err == nil)
 			}()
 			<-began
-			end() // would last as long as the request
+			end() // without the time limit, this would hang on the endless request
 			if got := <-answered; got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
@@ -167,7 +169,7 @@ func TestAnswers(t *testing.T) {
 		case "/json":
 			WriteJSON(w, http.StatusConflict, map[string]string{"query": r.URL.RawQuery})
 		case "/wrong":
-			WriteJSON(w, http.StatusOK, func() {})
+			WriteJSON(w, http.StatusOK, func() {}) // a function cannot be encoded as JSON
 		case "/large":
 			_, _ = io.WriteString(w, strings.Repeat("x", 1000))
 		}
@@ -182,7 +184,7 @@ func TestAnswers(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(body), err)
 	}
 	if _, _, err := Ask(t.Context(), Question{Socket: p.socket, Method: "no method", Path: "/"}); err == nil {
-		t.Error("a request that is none")
+		t.Error("an invalid method was accepted")
 	}
 }
 

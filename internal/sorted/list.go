@@ -1,7 +1,7 @@
 // Package sorted has an immutable sorted list, for the lists that change whenever a pod comes or goes.
 //
-// A new version of a slice costs a copy of all elements, and finding out what has changed costs a look at all of them. A new version of
-// a List shares nearly all memory with the old one, so both take about a dozen steps among 5,000 elements:
+// With a slice, making a changed copy and finding the differences both take O(n). A new version of a List shares nearly all memory
+// with the old version, so both take O(log n), about a dozen steps for 5,000 elements:
 //
 //	next := upstreams.With(changed)
 //	for before, after := range upstreams.Changes(next) { … } // yields one pair
@@ -33,7 +33,7 @@ type Element interface {
 // share one. Lists with equal elements are equal for reflect.DeepEqual, in whatever order they were built.
 type List[E Element] struct{ root *node[E] }
 
-// Of returns a list of the elements, which may be in any order. If several have the same key, the first one counts.
+// Of returns a list of the elements, which may be in any order. If several have the same key, it keeps the first.
 func Of[E Element](elements ...E) List[E] {
 	elements = slices.Clone(elements)
 	slices.SortStableFunc(elements, func(a, b E) int { return a.SortKey().compare(b.SortKey()) })
@@ -45,7 +45,7 @@ func Of[E Element](elements ...E) List[E] {
 	return List[E]{link(leaves)}
 }
 
-// With returns a list that also has the elements. They replace those with the same keys.
+// With returns a list with the elements added. They replace existing elements with the same keys.
 func (l List[E]) With(elements ...E) List[E] { return List[E]{union(l.root, Of(elements...).root)} }
 
 // Without returns a list that has no element with the key.
@@ -102,8 +102,9 @@ func (l List[E]) ContainsFunc(matches func(E) bool) bool {
 // Slice copies the elements into a new slice, which is nil for an empty list.
 func (l List[E]) Slice() []E { return slices.AppendSeq(slices.Grow([]E(nil), l.Len()), l.All()) }
 
-// Changes yields the old and the new element of each key for which next has another pointer, in order. The old one is nil for an added
-// key, and the new one is nil for a removed key. It works for any two lists, and is fast if one was made from the other.
+// Changes yields, in key order, the old and the new element for each key that differs between l and next. Elements are compared by
+// pointer. The old element is nil for an added key, and the new element is nil for a removed key.
+// Changes works for any two lists, and is fast if one was derived from the other.
 func (l List[E]) Changes(next List[E]) iter.Seq2[E, E] {
 	return func(yield func(old, next E) bool) { diff(l.root, next.root, yield) }
 }

@@ -14,7 +14,7 @@ import (
 
 type pod struct {
 	Number, Version int
-	keyReads        *int
+	keyReads        *int // if set, counts the calls of SortKey, as a measure of work
 }
 
 func keyOf(number int) sorted.Key {
@@ -35,6 +35,7 @@ func changesBetween(old, next sorted.List[*pod]) (pairs [][2]*pod) {
 	return pairs
 }
 
+// TestListBehavesLikeAMap applies the same random changes to a List and to a map, and compares them after each step.
 func TestListBehavesLikeAMap(t *testing.T) {
 	const keys = 60
 	random := rand.New(rand.NewPCG(1, 2))

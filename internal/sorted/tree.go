@@ -11,7 +11,7 @@ type node[E Element] struct {
 	element     E
 	left, right *node[E]
 	priority    uint32
-	size        uint32 // of this subtree
+	size        uint32 // number of nodes in this subtree
 }
 
 // seed is random, so that nobody can choose names that unbalance a tree.
@@ -43,7 +43,7 @@ func (n *node[E]) withChildren(left, right *node[E]) *node[E] {
 	return &node[E]{n.element, left, right, n.priority, uint32(left.count() + 1 + right.count())}
 }
 
-// link makes a tree of leaves that are sorted by key.
+// buildTree builds a tree from single nodes that are sorted by key.
 func link[E Element](leaves []*node[E]) *node[E] {
 	if len(leaves) == 0 {
 		return nil
@@ -73,7 +73,7 @@ func (n *node[E]) split(key Key) (before, found, after *node[E]) {
 	return n.left, n, n.right
 }
 
-// join makes one tree of two. All keys of before must be smaller than those of after.
+// join concatenates two trees. All keys in before must be smaller than all keys in after.
 func join[E Element](before, after *node[E]) *node[E] {
 	switch {
 	case before == nil:
@@ -86,14 +86,14 @@ func join[E Element](before, after *node[E]) *node[E] {
 	return after.withChildren(join(before, after.left), after.right)
 }
 
-// union makes one tree of two. If both have a key, it takes the element of added.
+// union merges two trees. If both have a key, it keeps the element from added.
 func union[E Element](old, added *node[E]) *node[E] {
 	switch {
 	case old == nil:
 		return added
 	case added == nil:
 		return old
-	case old.isAbove(added): // added lacks this key, or it would be its root, too
+	case old.isAbove(added): // added cannot contain this key, because its priority would make it added's root
 		before, _, after := added.split(old.key())
 		return old.withChildren(union(old.left, before), union(old.right, after))
 	}

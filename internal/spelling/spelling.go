@@ -1,9 +1,10 @@
-// Package spelling measures how far apart two words are, for messages that guess what was meant. It does no I/O.
+// Package spelling computes the edit distance between two words, for "did you mean" suggestions.
 package spelling
 
-// Distance is the least number of edits that turn a into b: to insert, drop or change a byte, or to swap two neighbours (optimal
-// string alignment). Its time grows with the product of the lengths: callers bound what outsiders wrote.
+// Distance returns the minimum number of edits that turn a into b. An edit inserts, deletes or replaces a byte, or swaps two adjacent
+// bytes (optimal string alignment). It takes O(len(a) * len(b)), so callers must limit the length of untrusted input.
 func Distance(a, b string) int {
+	// Only the last three rows of the distance matrix are needed.
 	older := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)

@@ -13,7 +13,7 @@ import (
 	"github.com/google/renameio/v2"
 )
 
-// Read parses a file and changes nothing. A missing file gives the zero value. An error names the file.
+// Read parses a file, and never modifies or renames it. A missing file gives the zero value. Errors include the path.
 func Read[T any](path string, parse func([]byte) (T, error)) (T, error) {
 	var zero T
 	text, err := os.ReadFile(path)
@@ -30,8 +30,8 @@ func Read[T any](path string, parse func([]byte) (T, error)) (T, error) {
 	return value, nil
 }
 
-// Load is Read for the process that owns the file. It also sets a file aside that cannot be used. The caller logs the error and
-// starts from the zero value.
+// Load is like Read, but renames an unusable file with SetAside. Only the process that owns the file should call it.
+// After an error, the caller logs it and starts from the zero value.
 func Load[T any](path string, parse func([]byte) (T, error)) (T, error) {
 	value, err := Read(path, parse)
 	if err != nil {
@@ -49,10 +49,10 @@ func JSON[T any](text []byte) (value T, err error) {
 // ErrStillThere reports that a damaged file could not be renamed.
 var ErrStillThere = errors.New("not set aside")
 
-// Aside is where a damaged file goes.
+// AsidePath returns the path to which SetAside renames a damaged file.
 func Aside(path string) string { return path + ".refused" }
 
-// SetAside renames a damaged file, and returns cause with the result added.
+// SetAside renames a damaged file. It returns an error that wraps cause, and gives either the new path or why the rename failed.
 func SetAside(path string, cause error) error {
 	if err := os.Rename(path, Aside(path)); err != nil {
 		return fmt.Errorf("%w; %w: %w", cause, ErrStillThere, err)
@@ -60,13 +60,13 @@ func SetAside(path string, cause error) error {
 	return fmt.Errorf("%w; set aside as %s", cause, Aside(path))
 }
 
-// Write replaces a file atomically, so that a crash leaves the old or the new content. An existing file keeps its mode, and a new
-// one gets mode less the umask.
+// Write replaces a file atomically, so that a crash leaves the old or the new content. An existing file keeps its mode.
+// A new file gets the given mode, restricted by the umask.
 func Write(path string, text []byte, mode fs.FileMode) error {
 	return renameio.WriteFile(path, text, mode, renameio.WithTempDir(filepath.Dir(path)))
 }
 
-// WriteExact is Write for a file that must get its mode whatever the umask is.
+// WriteExact is like Write, but ignores the umask.
 func WriteExact(path string, text []byte, mode fs.FileMode) error {
 	return renameio.WriteFile(path, text, mode, renameio.WithTempDir(filepath.Dir(path)), renameio.IgnoreUmask())
 }

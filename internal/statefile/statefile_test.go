@@ -40,6 +40,7 @@ func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
 	}
 }
 
+// Save applies the umask to a new file, and WriteExact ignores it. Saving over an existing file keeps that file's mode.
 func TestModes(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o077))
 	plain, exact := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "exact")
