@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/foreign"
 )
 
-// Gateway is an entry of gateways: a Gateway of another controller that is served by its name.
+// Gateway is an entry of the gateways list in headgate.yaml. It "adopts" a Gateway API Gateway that belongs to another controller:
+// headgate serves the Gateway without anybody having to edit it, for example during a migration.
 type Gateway struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Addresses replace those that the Gateway asks for.
@@ -22,7 +23,8 @@ type Gateway struct {
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
-// Replaced names access control of another product that a policy replaces. It has either an Object or an Annotation.
+// Replaced names an access rule of another gateway product, such as a Traefik Middleware, that a headgate policy replaces. Exactly one
+// of Object and Annotation is set. Fingerprint is a hash of the rule, with which headgate notices if somebody changes it later.
 type Replaced struct {
 	Object      string `mapstructure:"object" yaml:"object,omitempty" json:"Object"`
 	Annotation  string `mapstructure:"annotation" yaml:"annotation,omitempty" json:"Annotation"`
@@ -34,7 +36,7 @@ func (c Config) Adopting() bool {
 	return len(c.IngressClasses) > 0 || c.ReadsForeignFilters()
 }
 
-// ReadsForeignFilters reports whether the middlewares and plugins of other products are read, for their fingerprints.
+// ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other products to compute their fingerprints.
 func (c Config) ReadsForeignFilters() bool {
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	needsThem := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
@@ -43,9 +45,11 @@ func (c Config) ReadsForeignFilters() bool {
 }
 
 var (
+	// targetPattern matches the target of a policy, such as "Ingress/shop/web" or "Gateway/shop/public#https".
 	targetText = regexp.MustCompile(`^(GatewayClass/[a-z0-9.-]+|(Ingress|Service)/[a-z0-9-]+/[a-z0-9.-]+|` +
 		`(HTTPRoute|GRPCRoute|Gateway|ListenerSet)/[a-z0-9-]+/[a-z0-9.-]+(#[a-z0-9.-]+)?)$`)
-	annotationName  = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9._-]+$`)
+	annotationName = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9._-]+$`)
+	// fingerprintPattern matches an empty string, the keyword that turns the check off, or hashes separated by dots.
 	fingerprintText = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
@@ -69,8 +73,10 @@ func (v *checker) gateways(c *Config) {
 				v.fail(at, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", a)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool { return o.Exclusive && slices.Contains(o.Addresses, a) }):
 				v.fail(at, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", a)
-			case c.isOwnAddress(a):
-			case g.Shadow || !c.LoadBalancer.Enabled(): // an address of a pool is served only once it is in the status
+			case c.isOwnAddress(a): // valid
+			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
+			// status, which headgate does not write in shadow mode.
+			case g.Shadow || !c.LoadBalancer.Enabled():
 				v.fail(at, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", a)
 			}
 		}
@@ -90,7 +96,7 @@ func (c Config) ExposesIngresses(g Gateway) bool {
 	return !g.Exclusive && slices.ContainsFunc(g.Addresses, func(a netip.Addr) bool { return c.isOwnAddress(a) && !c.Publishes(a) })
 }
 
-// isOwnAddress reports whether an address is a VIP, or that of a listener.
+// isOwnAddress reports whether an address is a virtual IP (VIP) of the edge hosts or the address of an HTTP or HTTPS listener.
 func (c Config) isOwnAddress(a netip.Addr) bool {
 	for _, group := range c.VIP.WithoutControlPlane().All() {
 		for _, text := range group.Addresses {
@@ -103,7 +109,7 @@ func (c Config) isOwnAddress(a netip.Addr) bool {
 	return !a.IsUnspecified() && slices.ContainsFunc(listeners, func(l netip.AddrPort) bool { return l.Addr() == a })
 }
 
-// attachments checks the fields targets and replaces in a list of policies.
+// validatePolicyAttachments validates the fields targets and replaces of each policy in the list at listKey.
 func (v *checker) attachments(c *Config, listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
@@ -140,9 +146,11 @@ func (v *checker) replaced(c *Config, key string, r Replaced) {
 	}
 }
 
-// replacedObject refuses a fingerprint that could never be checked. Such an object would look deleted, which leaves its mapping in force.
+// validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
+// look deleted, so the replacement would stay in force however the object changes.
 func (v *checker) replacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
+	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
 	switch {
 	case !foreign.ValidObject(r.Object) || needsNamespace != (object.Namespace != ""):

@@ -6,7 +6,10 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// GlobalAuth is the external authentication of every Ingress that has none of its own. Values are written as in annotations.
+// GlobalAuth is the globalAuth section of headgate.yaml. It configures external authentication for every Ingress that does not
+// configure its own. Each field corresponds to an auth-* annotation of ingress-nginx and has the same syntax.
+//
+// The comments and tags of the fields are published as the configuration reference.
 type GlobalAuth struct {
 	// Authentication server for every Ingress without auth-url, unless it has enable-global-auth: "false"; empty: none. Written as the
 	// annotation auth-url.
@@ -43,7 +46,7 @@ type GlobalAuth struct {
 	Closed bool `mapstructure:"-"`
 }
 
-// authSetting is a key below globalAuth and the annotation that it stands for.
+// authSetting holds a key of the globalAuth section, the name of the equivalent annotation, and the configured value.
 type authSetting struct{ key, annotation, value string }
 
 func (g *GlobalAuth) settings() []authSetting {
@@ -65,9 +68,10 @@ func (g *GlobalAuth) settings() []authSetting {
 	}
 }
 
-// Annotations returns the values by the name of their annotation, or nil without a URL.
+// Annotations returns the settings as annotations, so that the annotation parser can read them. It returns nil if no URL is configured.
 func (g *GlobalAuth) Annotations() map[string]string {
 	if g.Closed {
+		// An empty auth-url is invalid, which makes the affected paths fail closed.
 		return map[string]string{"auth-url": ""}
 	}
 	if g.URL == "" {
@@ -80,6 +84,7 @@ func (g *GlobalAuth) Annotations() map[string]string {
 	return values
 }
 
+// validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
 func (v *checker) access(c *Config) {
 	_, errs := all.NewReader("").Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {

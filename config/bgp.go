@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// BGP says which addresses are announced to routers, and how.
+// BGP is the bgp section of headgate.yaml. It lists the routers (peers), and selects the virtual IPs (VIPs) and load balancer pools
+// that are announced to them. The types in this file mirror the YAML. Config.BGPPlan converts them to the types of package bgpconfig.
 type BGP struct {
 	// The ASN of this host in its [BGP](bgp.md) sessions, unless a peer has a localASN.
 	ASN int `mapstructure:"asn" yaml:"asn,omitempty" values:"1–4294967294" example:"64512" json:"ASN"`
@@ -27,8 +28,10 @@ type BGP struct {
 	Advertisements []BGPAdvertisement `mapstructure:"advertisements" yaml:"advertisements,omitempty" values:"list of {vips, pools, from, …}" example:"[{from: all}]" show:"plain" json:"Advertisements"`
 }
 
-// BGPPeer is a bgpconfig.Peer as it is written. A zero field has its default. Its JSON is part of a join string, in which older releases
-// refuse fields that they do not know, so newer fields are left out when they are empty.
+// BGPPeer is an entry of bgp.peers. A field with its zero value gets the default.
+//
+// Its JSON form is part of the join string, the token with which a new host joins the group. Older releases reject unknown fields
+// there, so newer fields must be omitted when they are empty.
 type BGPPeer struct {
 	Name          string   `mapstructure:"name" yaml:"name,omitempty" json:"Name"`
 	Address       string   `mapstructure:"address" yaml:"address,omitempty" json:"Address"`
@@ -48,14 +51,14 @@ type BGPPeer struct {
 	BFDMultiplier int      `mapstructure:"bfdMultiplier" yaml:"bfdMultiplier,omitempty" json:"BFDMultiplier"`
 }
 
-// TCPAO is a bgpconfig.AO as it is written.
+// TCPAO configures the TCP Authentication Option (RFC 5925) for a peer.
 type TCPAO struct {
 	Algorithm string `mapstructure:"algorithm" yaml:"algorithm" json:"Algorithm"`
 	SendID    int    `mapstructure:"sendID" yaml:"sendID" json:"SendID"`
 	ReceiveID int    `mapstructure:"receiveID" yaml:"receiveID" json:"ReceiveID"`
 }
 
-// BGPAdvertisement is a bgpconfig.Advertisement as it is written. Without VIPs and Pools it selects all of both.
+// BGPAdvertisement is an entry of bgp.advertisements. If both VIPs and Pools are empty, it selects all VIPs and all pools.
 type BGPAdvertisement struct {
 	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty" json:"VIPs"`
 	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty" json:"Pools"`
@@ -70,7 +73,7 @@ type BGPAdvertisement struct {
 	Hosts               []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty" json:"Hosts"`
 }
 
-// Peering returns the plan of the key bgp, without the values that Load refuses.
+// BGPPlan returns the bgp section in parsed form, with the defaults applied. It ignores invalid values, because Load reports them.
 func (c Config) Peering() bgpconfig.Plan {
 	var plan bgpconfig.Plan
 	for _, p := range c.BGP.Peers {
@@ -82,7 +85,7 @@ func (c Config) Peering() bgpconfig.Plan {
 	return plan
 }
 
-// addrOrZero returns the zero value for an invalid address.
+// addrOrZero parses an IP address. It returns the zero value if the text is invalid.
 func addrOrZero(text string) netip.Addr {
 	a, _ := netip.ParseAddr(text)
 	return a.Unmap()
@@ -114,11 +117,13 @@ func (p BGPPeer) parsed(b BGP) bgpconfig.Peer {
 	return peer
 }
 
+// mode returns which hosts announce the addresses. The default is all healthy hosts.
 func (a BGPAdvertisement) mode() bgpconfig.Mode { return cmp.Or(bgpconfig.Mode(a.From), bgpconfig.All) }
 
 func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) == 0 }
 
-// namesVIP accepts an address of vip.addresses however it is written.
+// namesVIP reports whether text refers to the VIP group g. An entry of vip.addresses forms a group that is named after its address, so
+// other spellings of that address also match, such as "192.0.2.10/24".
 func namesVIP(text string, g VIPGroup) bool {
 	prefix, err := ParseVIP(text)
 	return text == g.Name || err == nil && prefix.Addr().String() == g.Name
@@ -132,6 +137,7 @@ func (a BGPAdvertisement) selectsPool(p Pool) bool {
 	return a.selectsAll() || slices.Contains(a.Pools, p.Name)
 }
 
+// toAdvertisement resolves the selected VIPs and pools to address ranges, and parses the BGP attributes.
 func (a BGPAdvertisement) parsed(c *Config) bgpconfig.Advertisement {
 	var ranges []bgpconfig.Range
 	for _, g := range slices.DeleteFunc(c.VIP.All(), func(g VIPGroup) bool { return !a.selectsVIP(g) }) {
@@ -166,7 +172,8 @@ func (a BGPAdvertisement) parsed(c *Config) bgpconfig.Advertisement {
 	return ad
 }
 
-// KeepsModes refuses a configuration that announces a VIP of c in another way. Only a restart of the VIP process can change that.
+// CheckAnnouncementModes returns an error if next changes how a VIP of c is announced, for example from ARP to BGP. Such a change
+// needs a restart of the process that manages the VIPs.
 func (c Config) KeepsModes(next Config) error {
 	before := c.Peering()
 	after := next.Peering()

@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// validateBGP validates the bgp section of headgate.yaml: each peer (router), each advertisement of virtual IPs (VIPs) and address
+// pools, and conflicts between entries. Like all checker methods, it records errors with v.fail and carries on.
 func (v *checker) bgp(c *Config) {
 	b := &c.BGP
 	v.asn("bgp.asn", b.ASN)
@@ -25,6 +27,7 @@ func (v *checker) bgp(c *Config) {
 			v.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
 		}
 		for j, o := range b.Peers[:i] {
+			// A peer without a list of hosts applies to every edge host.
 			shared := len(p.Hosts) == 0 || len(o.Hosts) == 0 || slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(o.Hosts, h) })
 			if shared && (o.name() == p.name() || o.address() == p.address() && o.Source == p.Source) {
 				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
@@ -43,6 +46,8 @@ func (v *checker) bgp(c *Config) {
 			}
 		}
 	}
+	// Peers and advertisements are only useful together. If MetalLB's objects are read from the cluster, the missing half may be defined
+	// there.
 	switch mayBeInCluster := c.LoadBalancer.MetalLBNamespace != ""; {
 	case len(b.Peers) > 0 && len(b.Advertisements) == 0 && !mayBeInCluster:
 		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
@@ -51,9 +56,9 @@ func (v *checker) bgp(c *Config) {
 	}
 }
 
-// asn accepts 0, which means that none is written.
+// validateASN validates an autonomous system number. It accepts 0, which means that the key is not set.
 func (v *checker) asn(key string, n int) {
-	const transition = 23456 // AS_TRANS, RFC 6793
+	const transition = 23456 // reserved by RFC 6793
 	if n < 0 || n >= math.MaxUint32 || n == transition {
 		v.fail(key, "%d is not a valid ASN: write one from 1 to 4294967294, such as the private 64512", n)
 	}
@@ -110,7 +115,8 @@ func (v *checker) bgpTimers(key string, p BGPPeer) {
 }
 
 func (v *checker) bgpPassword(key string, p BGPPeer) {
-	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) { // not quoted: it may be the password itself
+	// The message does not quote the value, because the user may have pasted the password instead of its path.
+	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) {
 		v.fail(key+".passwordFile", "this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
 	}
 	if p.TCPAO == (TCPAO{}) {
@@ -124,6 +130,7 @@ func (v *checker) bgpPassword(key string, p BGPPeer) {
 	}
 }
 
+// validateBGPSelection validates the VIPs, pools, peers and hosts that an advertisement selects, and its aggregation lengths.
 func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
 	oneOf(v, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
 	vips := c.VIP.All()

@@ -5,18 +5,20 @@ import (
 	"strings"
 )
 
-// Check says what is wrong with a Config that was not loaded: errors as those of Load, without places. It does not ask for a
-// source.
+// Check validates a Config that was built in code. It returns the same errors as Load, but without file positions, and it does not
+// require a source of Kubernetes objects.
 func (c Config) Check() error { return join(validate(&c)) }
 
-// HasSource reports whether c says where its objects come from.
+// HasSource reports whether c names a source of Kubernetes objects: a cluster, directories of manifests, or standalone mode.
 func (c Config) HasSource() bool { return c.Standalone || c.Kubeconfig != "" || len(c.Manifests) > 0 }
 
-// Changes gives the keys whose values differ between c and next, in the order of Keys.
+// Changes returns the keys whose values differ between c and next, in the order of Keys.
 func (c Config) Changes(next Config) []Key {
 	var changed []Key
 	for _, k := range Keys() {
-		// Beside a ConfigMap it matters whether a default is written.
+		// A key can change without a new value, if it is set to its default in one file and left out of the other. This matters when an
+		// ingress-nginx ConfigMap may set the keys that the file leaves out (Written), and for the few keys whose implicit default has
+		// exceptions (IsExplicitDefault).
 		rewritten := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
 		rewritten = rewritten || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
 		if rewritten || !reflect.DeepEqual(field(&c, k.Name).Interface(), field(&next, k.Name).Interface()) {
@@ -26,8 +28,9 @@ func (c Config) Changes(next Config) []Key {
 	return changed
 }
 
-// Reloaded gives c with what `headgate reload` takes from next: the values of all keys but those that a running daemon
-// cannot change. The keys of the VIP process are taken, too: the daemon has no use for them. c stays as it is.
+// Reloaded returns the configuration that the daemon uses after `headgate reload`. It has the values of next, except that keys which
+// need a restart of the daemon keep their values from c. Keys that only the separate VIP process reads also come from next, because
+// they do not affect the daemon. c is not modified.
 func (c Config) Reloaded(next Config) Config {
 	for _, k := range Keys() {
 		if k.Change != ByRestart {
@@ -41,10 +44,10 @@ func (c Config) Reloaded(next Config) Config {
 	return c
 }
 
-// Value gives the value of a key, which must be a Name of Keys.
+// Value returns the value of a key such as "proxy.mode". It panics if the key does not exist.
 func (c Config) Value(key string) any { return field(&c, key).Interface() }
 
-// field finds the field of a key, which must be a Name of Keys.
+// fieldByKey returns the struct field for a dotted key. It panics if the key does not exist.
 func field(c *Config, key string) reflect.Value {
 	value := reflect.ValueOf(c).Elem()
 	for part := range strings.SplitSeq(key, ".") {

@@ -13,14 +13,15 @@ import (
 	"headgate/internal/textfile"
 )
 
-// checkFile looks at the YAML itself, because viper has forgotten lines, spelling and types: every key must
-// be one of Config, spelt exactly, once, with a value of its type. It notes the lines for later messages.
+// checkFile validates the structure of the configuration file against the type Config. Every key must exist, be spelt exactly, appear
+// once, and have a value of the right type. It works on the YAML nodes, because viper, which later loads the values, discards line
+// numbers, letter case and types. It also records the line of each key for later error messages.
 func (l *loading) checkFile(text []byte) []*FieldError {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	var doc yaml.Node
 	if err := decoder.Decode(&doc); err != nil {
 		if errors.Is(err, io.EOF) {
-			return nil // an empty file is all defaults
+			return nil // an empty file is valid and sets no keys
 		}
 		return []*FieldError{l.notYAML(textfile.YAMLError(err, text))}
 	}
@@ -40,6 +41,8 @@ func (l *loading) notYAML(err *textfile.Error) *FieldError {
 	return &FieldError{Place: fmt.Sprintf("%s:%d", l.file, err.Line), Message: "not YAML: " + err.Reason}
 }
 
+// checkNode checks recursively that a YAML node matches the Go type wantType. key is the path of the node, such as "bgp.peers[0]", or
+// "" for the root.
 func (l *loading) checkNode(node *yaml.Node, to reflect.Type, key string) []*FieldError {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
@@ -79,7 +82,8 @@ func (l *loading) checkNode(node *yaml.Node, to reflect.Type, key string) []*Fie
 	return nil
 }
 
-// isSection is true for a struct that is a part of Config, false for the structs of netip.
+// isSection reports whether t is a struct of this package, which is written as a YAML mapping. Other structs, such as netip.Addr, are
+// written as text.
 func isSection(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[Config]().PkgPath()
 }
@@ -92,6 +96,7 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 	delete(fields, notAKey)
 	var errs []*FieldError
 	seen := map[string]int{}
+	// The content of a mapping node alternates between keys and values.
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name := node.Content[i]
 		value := node.Content[i+1]
@@ -118,7 +123,7 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 	return errs
 }
 
-// sectionNames are the keys that a misspelt one may have meant: those of its section first.
+// suggestionCandidates returns the keys that may be suggested for a misspelt key. The keys of the same section come first.
 func sectionNames(section reflect.Type, key string) []string {
 	var names []string
 	for i := range section.NumField() {
@@ -129,8 +134,8 @@ func sectionNames(section reflect.Type, key string) []string {
 	return append(names, keyNames()...)
 }
 
-// fits reports whether a scalar has the YAML type that the field wants. Sizes and durations are text; the
-// number 0 is a size, too.
+// scalarMatchesType reports whether a scalar has the YAML type that the field needs. Sizes and durations must be strings with a unit,
+// except that a size may be the number 0.
 func fits(node *yaml.Node, to reflect.Type) bool {
 	tag := node.ShortTag()
 	switch to {
@@ -149,7 +154,7 @@ func fits(node *yaml.Node, to reflect.Type) bool {
 	}
 }
 
-// shape says in words what a value of the type looks like.
+// describeType describes the values of a type for an error message.
 func shape(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[Size]():
@@ -173,7 +178,8 @@ func shape(t reflect.Type) string {
 	return `text (in quotes, such as "x")`
 }
 
-// kindOf never quotes a value: the arguments of a command, for example, may hold a token.
+// describeNode names the type of a YAML node for an error message. It never quotes the value, which may be secret: the arguments of a
+// command, for example, may contain a token.
 func kindOf(node *yaml.Node) string {
 	switch tag := node.ShortTag(); {
 	case node.Kind == yaml.MappingNode:

@@ -9,11 +9,14 @@ import (
 
 const (
 	maxClusters = 8
-	// MaxClusterWeight is also the default weight of the home cluster, so that weights read as percentages.
+	// MaxClusterWeight is the highest traffic weight of a cluster, and the default for the home cluster. It is 100 so that weights can be
+	// read as percentages.
 	MaxClusterWeight = 100
 )
 
-// Cluster is an entry of clusters. docs/reference/clusters.md describes its fields.
+// Cluster is an entry of the clusters list in headgate.yaml, which puts several Kubernetes clusters behind one gateway. Exactly one
+// cluster is the "home" and supplies the routes. The other clusters only add endpoints. Traffic is split by weight, and a standby
+// cluster only serves as a fallback. See docs/reference/clusters.md.
 type Cluster struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Kubeconfig is empty only for a home that is a folder of manifests, or standalone.
@@ -26,7 +29,7 @@ type Cluster struct {
 	Namespaces []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"`
 }
 
-// Share returns the share that the file gives the cluster. By default, the home gets all traffic.
+// Share returns the cluster's configured share of the traffic. By default, the home cluster gets all traffic.
 func (c Cluster) Share() snapshot.Share {
 	switch {
 	case c.Standby:
@@ -39,13 +42,13 @@ func (c Cluster) Share() snapshot.Share {
 	return snapshot.Share{}
 }
 
-// String prints the weight instead of its pointer, so that equal entries have equal texts.
+// String formats the entry with the value of Weight instead of its address, so that entries can be compared as text.
 func (c Cluster) String() string {
 	return fmt.Sprintf("{name: %s, kubeconfig: %s, home: %t, weight: %d, standby: %t, namespaces: %v}",
 		c.Name, c.Kubeconfig, c.Home, c.Share().Weight, c.Standby, c.Namespaces)
 }
 
-// Kubeconfigs returns the kubeconfig of the home and those of all other clusters.
+// Kubeconfigs returns the paths of all kubeconfig files, starting with the home cluster's.
 func (c Config) Kubeconfigs() []string {
 	files := []string{c.Kubeconfig}
 	for _, cluster := range c.Clusters {
@@ -56,7 +59,7 @@ func (c Config) Kubeconfigs() []string {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
-// clusters checks the list. It also fills in kubeconfig from the home's entry, or the other way round.
+// validateClusters validates the clusters list. It also modifies c to complete the home cluster's settings.
 func (v *checker) clusters(c *Config) {
 	if len(c.Clusters) == 0 {
 		return
@@ -81,6 +84,8 @@ func (v *checker) clusters(c *Config) {
 	}
 }
 
+// completeHomeCluster lets the home cluster cover all namespaces by default. Its kubeconfig can be given in its entry or in the
+// top-level key kubeconfig. The value is copied to the other place, and two different values are an error.
 func (v *checker) homeCluster(key string, c *Config, home *Cluster) {
 	if len(home.Namespaces) == 0 {
 		home.Namespaces = []string{snapshot.AllNamespaces}

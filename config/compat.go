@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Compat names what is read of other controllers' configuration.
+// Compat is the compat section of headgate.yaml. It lets headgate read the configuration of another ingress controller, which eases a
+// migration.
 type Compat struct {
 	IngressNginx IngressNginx `mapstructure:"ingressNginx"`
 }
@@ -28,7 +29,8 @@ type IngressNginx struct {
 	SameEndpoints bool `json:"SameEndpoints,omitzero" mapstructure:"sameEndpoints"`
 }
 
-// ConfigMaps returns the ConfigMaps that are read whether or not an object names them, sorted.
+// ConfigMaps returns the sorted names of the ConfigMaps that the configuration refers to. headgate always watches these, whereas it
+// reads other ConfigMaps only while a Kubernetes object refers to them.
 func (c Config) ConfigMaps() []snapshot.Key {
 	var keys []snapshot.Key
 	for _, text := range slices.Concat(c.SettingsConfigMaps(), c.PortConfigMaps()) {
@@ -40,7 +42,7 @@ func (c Config) ConfigMaps() []snapshot.Key {
 	return slices.Compact(keys)
 }
 
-// ParseKey reads "namespace/name".
+// ParseKey parses the name of a Kubernetes object in the form "namespace/name".
 func ParseKey(text string) (key snapshot.Key, ok bool) {
 	namespace, name, _ := strings.Cut(text, "/")
 	if !dnsLabel.MatchString(namespace) || !dnsName.MatchString(name) {

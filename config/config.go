@@ -1,10 +1,10 @@
-// Package config turns headgate.yaml, HEADGATE_… variables and flags into one Config, or into a list of
-// errors that name the place, the key and what to write instead. It knows every key and its range; it never
-// looks at the network, the cluster or the proxy. cmd/headgate calls it once, at the start.
+// Package config loads headgate.yaml, the HEADGATE_… environment variables and the flags into one validated Config. Each error names
+// the position, the key and a correction. The package declares every key and its range, and never contacts the network, the cluster or
+// the proxy.
 //
-// viper merges the three sources and nothing else. Two of its habits shape this package: it lower-cases the
-// keys of maps, so no key of the configuration is chosen by the user (lists of objects take their place),
-// and it sees a variable without a default only with ExperimentalBindStruct.
+// The library viper is only used to merge the three sources. Two of its limitations affect the design:
+//   - It converts map keys to lower case. User-defined names therefore appear in lists of objects, never as map keys.
+//   - It ignores the environment variable of a key without a default, unless ExperimentalBindStruct is set.
 package config
 
 import (
@@ -15,10 +15,17 @@ import (
 // DefaultFile is read when --config names no other file.
 const DefaultFile = "/etc/headgate/headgate.yaml"
 
-// EnvPrefix begins the name of every environment variable that is read: HEADGATE_PROXY_MODE is proxy.mode.
+// EnvPrefix is the prefix of all environment variables that set a key. For example, HEADGATE_PROXY_MODE sets proxy.mode.
 const EnvPrefix = "HEADGATE"
 
-// Config is the administrator's configuration, complete and checked. Each field declares one key, as described at [Key].
+// Config is the complete, validated configuration of one edge host. Each field declares a key or a section of headgate.yaml.
+//
+// The field comments are published as the configuration reference, so they use Markdown and the YAML names of keys. Where they say
+// that a route is "closed", it fails closed and rejects all requests. The main tags, which [Key] describes in full, are:
+//   - default, range and enum: the default value and the allowed values
+//   - change: the restart that a change needs; without the tag, a reload is enough
+//   - show: how the value may be printed; without the tag, a text is hidden because it may be a secret
+//   - perHost: the value may differ between the edge hosts of a group
 type Config struct {
 	// Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone
 	// is needed.
@@ -202,27 +209,29 @@ type Config struct {
 	Log       Log       `mapstructure:"log" perHost:"true"`
 	Reconcile Reconcile `mapstructure:"reconcile" perHost:"true"`
 
-	// Written lists the keys that were set, even to their defaults. Load fills it only where a ConfigMap could set them, too.
+	// Written lists the keys that the administrator has set, even to their defaults. Load only fills it if an ingress-nginx ConfigMap is
+	// in use, which must not override these keys.
 	Written []string `mapstructure:"-"`
 
-	// ExplicitDefaults lists the keys that were set to their default value, if that differs from leaving them out. See explicit.go.
+	// ExplicitDefaults lists the keys that were explicitly set to their default value. It only covers the few keys for which this has a
+	// different effect than leaving them out. See explicit.go.
 	ExplicitDefaults []string `mapstructure:"-"`
 
-	// OfClass has, by name, the configuration of each class with a ConfigMap of its own. Only its PerClass keys count. The package
-	// compat fills it.
+	// OfClass maps the name of each Ingress class that has its own ConfigMap to the resulting configuration. Only the keys that may
+	// differ per class (PerClass) are used from it. It is filled when the ConfigMaps are read, not by Load.
 	OfClass map[string]*Config `mapstructure:"-" json:"-" yaml:"-"`
 }
 
-// LimitScope says who counts the rates of annotations.
+// LimitScope selects whether the rate limits set by annotations are counted per host or across all edge hosts.
 type LimitScope string
 
-// The scopes: each host for itself, or all hosts of the group together.
+// The values of limitScope.
 const (
 	HostScope  LimitScope = "host"
 	GroupScope LimitScope = "group"
 )
 
-// ModSecurity applies to the paths that ask for it.
+// ModSecurity configures the web application firewall for the paths that enable it by annotation.
 type ModSecurity struct {
 	// Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.
 	Block bool `mapstructure:"block"`
@@ -231,7 +240,7 @@ type ModSecurity struct {
 	Required bool `mapstructure:"required"`
 }
 
-// HSTS is the Strict-Transport-Security header (RFC 6797).
+// HSTS configures the Strict-Transport-Security header (RFC 6797).
 type HSTS struct {
 	// Send Strict-Transport-Security on https answers of hosts with TLS, or with a valid defaultCertificate.
 	Enabled bool `mapstructure:"enabled" default:"true"`
@@ -246,7 +255,7 @@ type HSTS struct {
 	Preload bool `mapstructure:"preload"`
 }
 
-// Publish is what is published about where the edge is.
+// Publish holds the addresses and ports at which clients reach the gateway.
 type Publish struct {
 	// Written to status.loadBalancer of every served Ingress.
 	Addresses []string `mapstructure:"addresses" values:"list of IP addresses or DNS names" example:"[192.0.2.10, edge.example.com]" show:"plain" perHost:"true"`
@@ -263,7 +272,7 @@ type Publish struct {
 	HTTPSPort int `mapstructure:"httpsPort" default:"443" range:"1–65535"`
 }
 
-// Status says who writes status.loadBalancer and Events, and under which Lease.
+// Status configures the writing of object status and Events to the cluster. The edge hosts elect one writer through a Kubernetes Lease.
 type Status struct {
 	// Write status and Events to the cluster. Of the hosts that share the Lease, one does it.
 	Enabled bool `mapstructure:"enabled" default:"true" change:"restart"`
@@ -275,7 +284,8 @@ type Status struct {
 	LeaseName string `mapstructure:"leaseName" default:"edge-status" values:"name" change:"restart" show:"plain"`
 }
 
-// LossGuard says which mass deletion is held back, and when the served state is too old.
+// LossGuard protects against a faulty source of Kubernetes objects. If many objects disappear at once while the connection is
+// unstable, headgate distrusts ("doubts") the deletion and keeps serving the old objects for a while.
 type LossGuard struct {
 	// Percentage of routes, endpoints, services or secrets that must disappear, while the connection to the source is unstable, before
 	// the loss is doubted. The old objects are then still served, and headgate status reports it.
@@ -297,7 +307,7 @@ type LossGuard struct {
 	MaxAge Duration `mapstructure:"maxAge" default:"86400s" values:"0s, or 1m–8760h"`
 }
 
-// Reconcile says how bursts of changes coalesce.
+// Reconcile configures how a burst of changes is batched into one update of the proxy.
 type Reconcile struct {
 	// Changes within this time after the first one are applied together.
 	Window Duration `mapstructure:"window" default:"20ms" range:"1ms–1s"`
@@ -306,14 +316,13 @@ type Reconcile struct {
 	MaxDelay Duration `mapstructure:"maxDelay" default:"100ms" values:"window–10s"`
 }
 
-// Host is what the defaults depend on, and what a configuration may not ask of this host. The zero value is a
-// host that lacks nothing.
+// Host describes limitations of the local machine, which affect the defaults and the validation. The zero value means no limitations.
 type Host struct {
-	// NoIPv6 reports that the kernel has no IPv6 at all: nginx refuses a configuration with such a listener.
+	// NoIPv6 is set if the kernel lacks IPv6. nginx then rejects a configuration with an IPv6 listener.
 	NoIPv6 bool
 }
 
-// defaults is Default on this host: without IPv6 the default listeners are those of IPv4.
+// defaults returns the default configuration for this host. Without IPv6, it has only the IPv4 listeners.
 func (h Host) defaults() Config {
 	c := Default()
 	if h.NoIPv6 {

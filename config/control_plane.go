@@ -8,16 +8,17 @@ import (
 	"strings"
 )
 
-// ControlPlaneVIP is the name of the control plane's VIP, as in `headgate vip move control-plane edge2`.
+// ControlPlaneVIP is the name of the virtual IP (VIP) for the Kubernetes API servers, as in `headgate vip move control-plane edge2`.
 const ControlPlaneVIP = "control-plane"
 
-// These limits bound the health checks that the VIP process runs.
+// Every port of every node gets a health check. These limits keep the number of checks small.
 const (
 	maxControlPlaneNodes = 16
 	maxExtraPorts        = 8
 )
 
-// ControlPlane is the load balancer in front of the cluster's API servers. Its JSON is part of the join string.
+// ControlPlane is the vip.controlPlane section of headgate.yaml. It makes the edge hosts a load balancer for the cluster's API
+// servers. Its JSON form is part of the join string, the token with which a new edge host joins the group.
 type ControlPlane struct {
 	// VIP for the [API servers of the cluster](../howto/control-plane.md), on vip.interface. It needs neither nginx nor the cluster, and
 	// serves nothing else, so do not list it in vip.addresses.
@@ -54,18 +55,18 @@ func (c ControlPlane) Endpoints() (endpoints []netip.AddrPort) {
 	return endpoints
 }
 
-// WithoutControlPlane leaves only the VIPs on which Ingresses, Gateways and Services may be served.
+// WithoutControlPlane returns a copy without the control plane's VIP. The remaining VIPs may serve Ingresses, Gateways and Services.
 func (v VIP) WithoutControlPlane() VIP {
 	v.ControlPlane.Address = ""
 	return v
 }
 
-// IsControlPlane reports whether an element of All is the control plane's VIP.
+// IsControlPlane reports whether g, one of the groups that v.All returns, is the control plane's VIP.
 func (v VIP) IsControlPlane(g VIPGroup) bool {
 	return v.ControlPlane.Enabled() && slices.Contains(g.Addresses, v.ControlPlane.Address)
 }
 
-// controlPlane checks the nodes and ports. The address itself is checked together with the other VIPs.
+// validateControlPlane validates the nodes and ports. The address is validated together with the other VIPs.
 func (v *checker) controlPlane(c *Config) {
 	const section = "vip.controlPlane."
 	plane := c.VIP.ControlPlane
@@ -106,6 +107,7 @@ func (v *checker) controlPlane(c *Config) {
 	}
 }
 
+// hasMember reports whether the address is in gossip.members, the list of edge hosts.
 func (g Gossip) hasMember(a netip.Addr) bool {
 	return slices.ContainsFunc(g.Peers, func(member string) bool { return memberAddress(member) == a })
 }

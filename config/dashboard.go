@@ -11,7 +11,10 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Dashboard is the listener of the dashboard and the API; an empty Listen turns it off.
+// Dashboard is the dashboard section of headgate.yaml. It configures the listener that serves both the web dashboard and the admin
+// API. An empty Listen turns the listener off.
+//
+// The comments and tags of the fields are published as the configuration reference.
 type Dashboard struct {
 	// The dashboard and the API; both ask for credentials. "" turns the listener off, and port 0 takes a free one. While the port is in
 	// use the daemon runs without it.
@@ -41,7 +44,7 @@ var (
 	sha256Hex   = regexp.MustCompile(`^[0-9a-f]{64}$`)
 )
 
-// Host is the host name in URL, or "".
+// Host returns the host name of d.URL, or "" if there is no valid URL.
 func (d Dashboard) Host() string {
 	u, err := url.Parse(d.URL)
 	if err != nil {
@@ -50,7 +53,8 @@ func (d Dashboard) Host() string {
 	return u.Hostname()
 }
 
-// dashboard keeps the listener on loopback: it has no TLS, and credentials pass through it.
+// validateDashboard validates the section and normalizes d.URL. The listener must be on a loopback address, because it receives
+// credentials and has no TLS.
 func (v *checker) dashboard(d *Dashboard) {
 	switch a, err := netip.ParseAddrPort(d.Listen); {
 	case d.Listen == "":
@@ -63,6 +67,7 @@ func (v *checker) dashboard(d *Dashboard) {
 		v.fail("dashboard.listen", "%s is not a loopback address: write 127.0.0.1:%d; from elsewhere use ssh -L, or publish it with dashboard.url", d.Listen, a.Port())
 	}
 	if d.URL != "" {
+		// Use the form that browsers send in the Origin header: lower case, without a trailing slash or the default port.
 		d.URL = strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(d.URL), "/"), ":443")
 		if !httpsOrigin.MatchString(d.URL) {
 			v.fail("dashboard.url", "%q is not an https URL without a path: write one such as https://edge1.example.com", redact.URL(d.URL))
@@ -78,7 +83,8 @@ func (v *checker) dashboard(d *Dashboard) {
 		key := fmt.Sprintf("dashboard.tokens[%d]", i)
 		v.match(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
 		oneOf(v, key+".role", t.Role, "metrics", "viewer", "admin")
-		if !sha256Hex.MatchString(t.SHA256) { // not quoted: it may be the token itself
+		// The message does not quote the value, because the user may have pasted the token instead of its hash.
+		if !sha256Hex.MatchString(t.SHA256) {
 			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
 		}
 		if slices.ContainsFunc(d.Tokens[:i], func(o Token) bool { return o.Name == t.Name || o.SHA256 == t.SHA256 }) {

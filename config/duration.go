@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Duration is a time.Duration that is always written with its unit: "20ms", "5m", "31536000s".
+// Duration is a time.Duration in the configuration. It is always written with a unit, as in "20ms", "5m" or "31536000s".
 type Duration time.Duration
 
-// ParseDuration reads a Duration in the syntax of time.ParseDuration. Negative ones are refused.
+// ParseDuration is like time.ParseDuration, but rejects negative durations.
 func ParseDuration(text string) (Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
@@ -18,7 +18,7 @@ func ParseDuration(text string) (Duration, error) {
 	return Duration(d), nil
 }
 
-// String gives whole seconds as "31536000s", because "8760h0m0s" is not what anybody writes.
+// String formats a whole number of seconds as users write it, for example "31536000s" instead of "8760h0m0s".
 func (d Duration) String() string {
 	v := time.Duration(d)
 	if v >= time.Second && v%time.Second == 0 {
@@ -30,7 +30,7 @@ func (d Duration) String() string {
 // MarshalText implements encoding.TextMarshaler.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalJSON reads what MarshalText wrote.
+// UnmarshalJSON parses a JSON string such as "20ms".
 func (d *Duration) UnmarshalJSON(data []byte) (err error) {
 	var text string
 	if err = json.Unmarshal(data, &text); err == nil {

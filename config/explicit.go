@@ -2,8 +2,9 @@ package config
 
 import "slices"
 
-// headgate makes exceptions to the defaults of these keys, but not to a value that the administrator has set. For example, a watch on
-// an HTTPRoute may be silent for an hour, unless the file says "readTimeout: 60s".
+// For these configuration keys, it matters whether the administrator has written the default value or left the key out. headgate makes
+// exceptions to an implicit default, but never to an explicit value. For example, the default read timeout is 60s, yet a long-running
+// watch request on an HTTPRoute may be silent for an hour. Writing "readTimeout: 60s" removes that exception.
 const (
 	ReadTimeoutKey      = "upstreams.readTimeout"
 	NextUpstreamKey     = "upstreams.nextUpstream"
@@ -17,9 +18,11 @@ func keysWithExceptions() []string {
 // IsExplicitDefault reports whether the administrator has set one of the keys above to its default value.
 func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.ExplicitDefaults, key) }
 
-// NoteExplicit records that the key's current value comes from the administrator. It ignores keys for which that makes no difference.
+// MarkExplicit records that the administrator has set the key. It only has an effect for the keys above, and only if the value equals
+// the default.
 func (c *Config) NoteExplicit(key string) {
 	if slices.Contains(keysWithExceptions(), key) && !c.IsExplicitDefault(key) && c.Text(key) == Default().Text(key) {
-		c.ExplicitDefaults = append(slices.Clip(c.ExplicitDefaults), key) // copies of c share the old list
+		// Clip forces a new array, because copies of c share the old one
+		c.ExplicitDefaults = append(slices.Clip(c.ExplicitDefaults), key)
 	}
 }

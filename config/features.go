@@ -2,14 +2,15 @@ package config
 
 import "headgate/gateway/snapshot"
 
-// Features selects the optional kinds that are watched and granted. Nodes are read in every mode, because any Service
-// may ask for NodePorts.
+// Features returns the optional groups of Kubernetes resources that this configuration needs. headgate watches these resources and
+// includes them in its RBAC rules. Node addresses are always included, because any Service can ask to be reached through its
+// NodePorts.
 func (c Config) Features() []snapshot.Feature {
 	features := []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.GatewayClasses, snapshot.EdgePolicies}
 	if c.Reach.Routes {
 		features = append(features, snapshot.PodBlocks)
 	}
-	if c.Upstreams.RequireReferenceGrants { // the grants are needed even if there is no GatewayClass
+	if c.Upstreams.RequireReferenceGrants { // ReferenceGrants are then needed even if Gateway API is not in use
 		features = append(features, snapshot.ReferenceGrants)
 	}
 	if c.ReadsForeignFilters() {

@@ -7,14 +7,14 @@ import (
 	"unicode"
 )
 
-// FieldError is one thing that is wrong with the configuration.
+// FieldError describes one mistake in the configuration.
 type FieldError struct {
-	Place   string // "/etc/headgate/headgate.yaml:12", "HEADGATE_PROXY_MODE", "--set"; "" when nobody wrote it
+	Place   string // where the value was set: "headgate.yaml:12", "HEADGATE_PROXY_MODE" or "--set"; "" if it was not set
 	Key     string // "proxy.mode", "trustedProxies[1]", or "" for the file as a whole
 	Message string // what is wrong and what to write instead
 }
 
-// Error implements error.
+// Error returns "place: key: message". It omits empty parts, and the key if the place already names it.
 func (e *FieldError) Error() string {
 	parts := []string{e.Place, e.Key, e.Message}
 	if e.Place == e.Key || e.Place == flagOf(e.Key) {
@@ -23,7 +23,7 @@ func (e *FieldError) Error() string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ": ")
 }
 
-// flagOf is the flag that has the name of the key: "stateDir" is --state-dir.
+// flagNameForKey converts a key to the name of its flag, for example "stateDir" to "--state-dir".
 func flagOf(key string) string {
 	var b strings.Builder
 	b.WriteString("--")
@@ -46,8 +46,8 @@ func join(errs []*FieldError) error {
 
 func contains(list []string, s string) bool { return slices.Contains(list, s) }
 
-// Explain returns the text of an error of Load for the status and the log. It leaves out the message about a key whose value may be
-// a secret, because messages quote values. It returns "" for nil.
+// Explain formats an error from Load so that it is safe to show in the status and the log. Error messages quote the invalid value, so
+// the message is replaced with a generic text if the key may hold a secret. Explain returns "" for nil.
 func Explain(err error) string {
 	if err == nil {
 		return ""
@@ -64,7 +64,7 @@ func Explain(err error) string {
 		return strings.Join(lines, "\n")
 	}
 	if e, is := errors.AsType[*FieldError](err); is {
-		key, _, _ := strings.Cut(e.Key, "[")
+		key, _, _ := strings.Cut(e.Key, "[") // drop a list index such as "[1]"
 		if keyNamed(key).Name != "" && !Harmless(key) {
 			return (&FieldError{Place: e.Place, Key: e.Key, Message: "the value is invalid"}).Error()
 		}

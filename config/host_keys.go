@@ -5,22 +5,25 @@ import (
 	"strings"
 )
 
-// OfHost reports whether a key may rightly differ between the hosts of a group. That is true of all keys that name a file.
+// IsPerHost reports whether a configuration key may have different values on the edge hosts of a group. This applies to keys with the
+// tag perHost, and to all keys whose name ends in "File".
 func OfHost(key string) bool { return strings.HasSuffix(key, "File") || keyNamed(key).perHost }
 
-// Common returns the values that all hosts of a group should have alike, by key. It leaves out defaults, so that a key that only a newer
-// release has makes no difference. The values may hold secrets.
+// GroupWideValues returns the JSON-encoded values that should be equal on all hosts of a group, by key. Hosts compare them to detect
+// configuration drift. Default values are omitted, so that a key that only a newer release has does not count as a difference. The
+// values may contain secrets.
 func (c Config) Common() map[string]string {
 	values := map[string]string{}
 	defaults := Default()
 	for _, key := range keyNames() {
 		if !OfHost(key) && c.Text(key) != defaults.Text(key) {
-			text, _ := json.Marshal(c.Value(key)) // unlike Text, it follows pointers; all values can be encoded
+			// JSON is used because, unlike c.Text, it follows pointers. Encoding a configuration value cannot fail.
+			text, _ := json.Marshal(c.Value(key))
 			values[key] = string(text)
 		}
 	}
 	return values
 }
 
-// InGroup reports whether this host shares addresses with others.
+// InGroup reports whether this host shares virtual IPs with other edge hosts.
 func (c Config) InGroup() bool { return c.SharesAddresses() && len(c.Gossip.Peers) > 0 }
