@@ -13,15 +13,17 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// servedView has the upstreams that lead to the pods of clusters, including their quarantined peers.
+// servedView is the part of the proxy's configuration that the quarantine works on. The quarantine stops traffic to pod addresses that
+// a rebuilt cluster may have given to other pods. An upstream is a port of a Service, and its peers are the addresses that the proxy
+// connects to. The view still includes the quarantined peers.
 type servedView struct {
 	upstreams []*model.Upstream
-	// backends is empty before the first build.
+	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
 	backends []*reach.Backend
 	objects  *snapshot.Snapshot
-	// home is the name under which upstreams with several clusters list the home cluster.
+	// home is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
 	home string
-	// stored means that the upstreams come from the state log, so objects may lack their Services.
+	// stored is set if the upstreams were saved before the daemon's start, so that objects may lack their Services.
 	stored bool
 }
 
@@ -38,7 +40,7 @@ func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 	return service
 }
 
-// leadsToACluster is false for the administrator's applied Services, and for external names. A rebuild does not affect those.
+// leadsToACluster is false for ExternalName Services and for Services from `headgate apply`, which a rebuilt cluster does not affect.
 func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	service := v.findService(u)
 	if service == nil || service.Type == snapshot.ServiceExternalName {
@@ -47,8 +49,8 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	return !service.Applied()
 }
 
-// isAmbiguous reports that an upstream may be an external name, or may have a hand-written EndpointSlice with pods. The state log
-// marks both as Outside. Such an upstream is not probed, but it loses an address that the listing gives to a pod of another Service.
+// isAmbiguous reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
+// stored as Outside. Such an upstream is not probed, but it loses an address that the cluster now lists for a pod of another Service.
 func (v servedView) isAmbiguous(u *model.Upstream) bool {
 	return v.stored && u.Outside && v.findService(u) == nil
 }
@@ -79,7 +81,7 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 	}
 }
 
-// probeTargets leaves out UDP ports, because they accept no connections.
+// probeTargets returns the endpoints to probe in the clusters whose current state is unknown. UDP ports cannot be probed.
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
@@ -95,8 +97,8 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 	return slices.Compact(targets)
 }
 
-// possiblePeers lists all pods with the NodePorts on their nodes. The pods of a node that is down are in no upstream, and would return
-// to it as soon as anything responds at their addresses.
+// possiblePeers lists all pods, and the NodePorts on their nodes. The current peers are not enough: the pods of a node that is down
+// are in no upstream, but would be used again as soon as anything responds at their addresses.
 func (v servedView) possiblePeers() (list []Endpoint) {
 	nodeIPs := map[string][]netip.Addr{}
 	for _, node := range v.objects.Nodes {
@@ -123,7 +125,8 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// reassigned returns the stored endpoints that a withheld listing has only in other Services. The stored state does not name pods.
+// reassigned returns the served endpoints whose address the cluster now lists only for other Services. It is needed while the daemon
+// distrusts and withholds the cluster's listing. It compares Services, because the stored upstreams do not name their pods.
 func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 	hasItsService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
@@ -150,8 +153,8 @@ func (v servedView) remainingPeers(u *model.Upstream, quarantined []Endpoint) []
 	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return isListed(quarantined, v.endpointOf(u, p)) })
 }
 
-// wouldServe returns those of a sorted list that some upstream has. The others may never have been reachable, such as the pods of a
-// cluster that is served through NodePorts.
+// wouldServe returns the quarantined endpoints that an upstream really uses. Others may never have been reachable, such as the pods of
+// a cluster that is served through NodePorts.
 func (v servedView) wouldServe(quarantined []Endpoint) []Endpoint {
 	var list []Endpoint
 	for _, e := range v.endpoints() {

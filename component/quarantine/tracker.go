@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// silenceLimit is longer than the restart of a container, and shorter than the rebuild of a cluster.
+	// silenceLimit is how long an endpoint must refuse connections to be quarantined. It is longer than the restart of a container, and
+	// shorter than the rebuild of a cluster.
 	silenceLimit = 30 * time.Second
-	// minFailures keeps one lost probe from counting as silence on a large site, where a round of probes takes long.
+	// minFailures keeps a single lost probe from causing a quarantine on a large site, where one round of probes can exceed silenceLimit.
 	minFailures = 2
 )
 
-// Endpoint is a pod or a NodePort. Cluster is "" for the home cluster.
+// Endpoint is the address of a pod or a NodePort. Cluster is "" for the main (home) cluster.
 type Endpoint struct {
 	Cluster string         `json:"cluster,omitempty"`
 	Address netip.AddrPort `json:"address"`
 }
 
-// clusterState is what is known about a cluster whose current listing is not served as it is.
+// clusterState describes an unconfirmed cluster: one that cannot be read, or whose latest listing lacks so many objects that the loss
+// guard keeps serving the old objects.
 type clusterState struct {
-	unknownCA bool
-	// listing is nil while the cluster cannot be read. Otherwise the loss guard serves objects that the listing lacks.
+	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
+	// listing says who owns each address in the latest listing. It is nil while the cluster cannot be read.
 	listing lossguard.Owners
-	// withheld means that nothing of the listing is served, but only the state from before the daemon's start.
+	// withheld is set if the listing is not used at all, and the proxy serves its state from before the daemon's start.
 	withheld bool
 }
 
@@ -36,11 +38,13 @@ type clusterState struct {
 type history struct {
 	lastAccepted time.Time
 	failures     int // in a row
-	// vouchedFor is set by `headgate accept`, and lasts until the endpoint accepts a connection.
+	// vouchedFor exempts the endpoint from quarantine. It is set by `headgate accept`, and lasts until the endpoint accepts a connection.
 	vouchedFor bool
 }
 
-// tracker decides which endpoints are in quarantine. It has no clock and does no I/O, and is not safe for concurrent use.
+// tracker decides which endpoints are in quarantine and get no traffic. An endpoint is quarantined if it was down for a while in a
+// cluster that may have been rebuilt, because an unrelated pod may then get its address. The tracker has no clock, does no I/O, and is
+// not safe for concurrent use.
 type tracker struct {
 	// suspect has the clusters that have presented an unknown CA since their last listing was served.
 	suspect     map[string]bool
@@ -77,7 +81,7 @@ func (t *tracker) quarantineIfSilent(now time.Time, e Endpoint) {
 	}
 }
 
-// update applies the rules. A cluster that is missing from unconfirmed is served as it lists itself, so all doubts about it end.
+// update starts and ends quarantines. A cluster that is missing from unconfirmed is up to date, so all its quarantines end.
 func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	for name, state := range unconfirmed {
 		t.suspect[name] = t.suspect[name] || state.unknownCA
@@ -86,7 +90,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		_, stays := unconfirmed[name]
 		return !stays
 	})
-	// The loss guard removes a listed address from the objects that it holds, so only its present owner gets requests.
+	// An address in a listing that is in use is safe too. The loss guard removes it from the old objects, so only its current owner gets
+	// requests.
 	confirmed := func(e Endpoint) bool {
 		state, doubtful := unconfirmed[e.Cluster]
 		return !doubtful || !state.withheld && len(state.listing[e.Address]) > 0
@@ -98,7 +103,7 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	}
 }
 
-// release ends all quarantines on the administrator's word, and returns their number.
+// release ends all quarantines for `headgate accept`, and returns their number.
 func (t *tracker) release() int {
 	count := len(t.quarantined)
 	for e := range t.quarantined {

@@ -11,19 +11,21 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
+// An endpoint is quarantined, and gets no traffic, if it is down for 30 s in a cluster that may have been rebuilt. Another pod could
+// have its address afterwards. Each story is a sequence of events, with whether the pod is quarantined at the end.
 func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	pod := Endpoint{Address: netip.MustParseAddrPort("10.244.1.2:8080")}
 	listsPod := lossguard.Owners{pod.Address: {{Pod: "web-0"}}}
 	states := map[string]map[string]clusterState{
-		"outage":     {"": {}},
-		"newCA":      {"": {unknownCA: true}},
-		"greenNewCA": {"": {}, "green": {unknownCA: true}},
-		"held":       {"": {listing: lossguard.Owners{}}},
-		"heldListed": {"": {listing: listsPod}},
-		"withheld":   {"": {listing: listsPod, withheld: true}},
-		"listed":     nil,
+		"outage":     {"": {}},                                  // the API server is unreachable
+		"newCA":      {"": {unknownCA: true}},                   // it has an unknown CA, which is the sign of a rebuild
+		"greenNewCA": {"": {}, "green": {unknownCA: true}},      // only another cluster has an unknown CA
+		"held":       {"": {listing: lossguard.Owners{}}},       // the new listing lacks the pod, but old objects are still served
+		"heldListed": {"": {listing: listsPod}},                 // the same, but the listing has the pod's address
+		"withheld":   {"": {listing: listsPod, withheld: true}}, // the listing is distrusted and not used at all
+		"listed":     nil,                                       // the cluster is read and served normally
 	}
-	// "up" and "down" are probes, ten seconds apart. The other words change the state of the cluster.
+	// "up" and "down" are probe results, ten seconds apart. "accept" is the command `headgate accept`. The other words are the states above.
 	for story, want := range map[string]bool{
 		"newCA up down down down":                               true,
 		"newCA up down down down up up":                         true,
@@ -66,6 +68,7 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	}
 }
 
+// Of three served addresses, the cluster now lists one for another Service, one for the same Service, and one not at all.
 func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
 	address := netip.MustParseAddrPort
 	web := &model.Upstream{ID: "shop/web/80#tcp4", Peers: []model.Peer{
@@ -82,7 +85,8 @@ func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
 	}
 }
 
-// The rebuilt cluster lacks the Service blog/web, whose hand-written EndpointSlice had a pod and an external server.
+// The rebuilt cluster lacks the Service blog/web, whose hand-written EndpointSlice had a pod and an external server. Another Service
+// now lists both addresses. Only the pod's address counts as reassigned, because Services may share an external server.
 func TestAStoredHandWrittenEndpointThatAnotherPodHasGot(t *testing.T) {
 	pod, server := netip.MustParseAddrPort("10.244.1.2:80"), netip.MustParseAddrPort("192.0.2.80:80")
 	blog := &model.Upstream{ID: "blog/web/80", Outside: true, Peers: []model.Peer{{Address: pod}, {Address: server}}}

@@ -9,8 +9,9 @@ import (
 	"headgate/config"
 )
 
-// checkAddress fails if listen is an address of another machine, as in a configuration that was copied from there. Opening the port does
-// not detect that, because edge hosts set ip_nonlocal_bind. A VIP is accepted even while another host owns it.
+// checkAddress fails if the metrics listener is configured with another machine's address, for example in a copied configuration.
+// Opening the port would not fail, because gateway hosts set the sysctl ip_nonlocal_bind. A virtual IP (VIP) is accepted even while
+// another host owns it.
 func checkAddress(listen string, vips []config.VIPGroup) error {
 	address, err := netip.ParseAddrPort(listen)
 	if err != nil {

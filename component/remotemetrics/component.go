@@ -10,7 +10,8 @@ import (
 	"headgate/internal/socket"
 )
 
-// Component connects the listener to the daemon. Setting metrics.remote.listen turns it on.
+// Component returns the daemon's HTTPS listener on which Prometheus scrapes metrics from another machine. The setting
+// metrics.remote.listen turns it on.
 func Component(h *component.Host) component.Component {
 	c := component.Component{Name: "remote-metrics", Routes: map[string]http.Handler{"GET " + TargetPath: targetHandler(h)}}
 	address := h.Config.Metrics.Remote.Listen

@@ -10,7 +10,7 @@ import (
 	"headgate/internal/textfile"
 )
 
-// CheckFiles says why the listener cannot use the files that the settings name.
+// CheckFiles returns an error if the certificate, key or client CA file of the remote metrics listener cannot be used.
 func CheckFiles(r config.RemoteMetrics) (err error) {
 	if r.CertificateFile != "" {
 		_, err = loadPair(r)
@@ -21,7 +21,7 @@ func CheckFiles(r config.RemoteMetrics) (err error) {
 	return err
 }
 
-// readPEM reads the file that a key of metrics.remote names.
+// readPEM reads a PEM file. setting is the name of its option below metrics.remote, for error messages.
 func readPEM(key, file string) ([]byte, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

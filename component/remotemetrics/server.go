@@ -1,5 +1,5 @@
-// Package remotemetrics is the https listener on which other machines scrape a host. It admits callers from allowed networks that
-// have a token of api/auth or a client certificate. It knows no metric; Component connects it to the daemon.
+// Package remotemetrics is the HTTPS listener on which other machines scrape a host's Prometheus metrics. A client must come from an
+// allowed network, and present an API token or a client certificate. The metrics themselves come from the daemon.
 package remotemetrics
 
 import (
@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	// maxConnections leaves the daemon its file descriptors. Connections from other networks do not count.
+	// maxConnections keeps scrapers from using up the daemon's file descriptors. Connections from forbidden networks do not count.
 	maxConnections = 256
-	// transferTime bounds the reading of a request and the writing of its answer.
+	// transferTimeout limits the time to read a request, and the time to write its response.
 	transferTime = 2 * time.Minute
-	// warningPeriod is the least time between two warnings of one kind.
+	// warningPeriod is the minimum time between two warnings of the same kind.
 	warningPeriod = time.Minute
 )
 
@@ -42,17 +42,17 @@ var (
 
 // Server serves GET /metrics. All exported fields are required.
 type Server struct {
-	// Settings returns those in force, with a certificate. Their files are read at each use, so a renewal needs no reload.
+	// Settings returns the current settings, which must name a certificate. The files are read at each use, so a renewal needs no reload.
 	Settings func() config.RemoteMetrics
 	Keyring  *auth.Keyring
 	Answer   http.HandlerFunc
 	Log      *slog.Logger
 
-	// Each kind of refusal has its own limit, so that a port scan hides no wrong token.
+	// Each kind of rejection is logged at its own rate, so that a port scan does not hide the warning about a wrong token.
 	strangers, handshakes, callers refusals
 }
 
-// Serve answers on l until ctx ends.
+// Serve handles requests on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	s.strangers.log, s.handshakes.log, s.callers.log = s.Log, s.Log, s.Log
 	s.Log.Info("metrics are served", "address", l.Addr().String())
@@ -64,14 +64,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	server.ErrorLog = slog.NewLogLogger(serverErrors{s.Log.Handler(), &s.handshakes}, slog.LevelWarn)
 	secure := &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true,
-		// The handshake proves that the client has the key. admit verifies the chain, because a connection outlives many reloads.
+		// The handshake only proves that the client has the certificate's key. authorize verifies the chain for each request, so that a
+		// changed CA also applies to open connections.
 		ClientAuth:     tls.RequestClientCert,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return loadPair(s.Settings()) },
 	}
 	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(allowList{l, s}, maxConnections), secure), server)
 }
 
-// checkFiles only reports broken certificate files. Each connection reads them again, and fails closed.
+// checkFiles reports broken certificate files in the status. It caches nothing: each connection reads the files, and fails if they are
+// broken.
 func (s *Server) checkFiles(context.Context) error {
 	if err := CheckFiles(s.Settings()); err != nil {
 		return fmt.Errorf("metrics cannot be scraped from other machines: %w", err)
@@ -101,7 +103,7 @@ func (s *Server) allows(client string) bool {
 	return err == nil && slices.ContainsFunc(s.Settings().Allow, func(p netip.Prefix) bool { return p.Contains(a.Addr().Unmap().WithZone("")) })
 }
 
-// guard tells only the log why a certificate is refused.
+// requireAuth rejects unauthorized requests. The reason why a client certificate is invalid goes only to the log, not to the client.
 func (s *Server) guard(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := s.admit(r)
@@ -124,7 +126,7 @@ func (s *Server) admit(r *http.Request) error {
 	if !s.allows(r.RemoteAddr) {
 		return errNetwork
 	}
-	if _, valid := s.Keyring.Check(auth.Token, auth.Bearer(r)); valid { // every role includes metrics
+	if _, valid := s.Keyring.Check(auth.Token, auth.Bearer(r)); valid { // every role may read metrics
 		return nil
 	}
 	file := s.Settings().ClientCAFile
@@ -143,7 +145,7 @@ func (s *Server) admit(r *http.Request) error {
 	return nil
 }
 
-// refusals logs one refusal in each warningPeriod: clients must not fill the journal.
+// throttledLog logs at most one rejection per warningPeriod, so that clients cannot fill the journal.
 type refusals struct {
 	log *slog.Logger
 
@@ -160,7 +162,7 @@ func (r *refusals) note(err error) {
 	}
 }
 
-// serverErrors takes what net/http logs, which is mostly failed handshakes.
+// serverErrors redirects the error log of net/http, which consists mostly of failed TLS handshakes, to a throttledLog.
 type serverErrors struct {
 	slog.Handler
 	to *refusals

@@ -14,15 +14,15 @@ const TargetPath = "/v1/scrape-target"
 type Target struct {
 	Host   string         `json:"host"`
 	Listen netip.AddrPort `json:"listen"`
-	// Chain is the certificate of the listener and those of its issuers, as DER.
+	// Chain is the listener's certificate followed by its issuers, in DER.
 	Chain [][]byte `json:"chain"`
-	// ClientCertificates reports whether they are accepted.
+	// ClientCertificates is set if the listener accepts client certificates.
 	ClientCertificates bool `json:"clientCertificates"`
-	// IngressNginx reports whether metrics are also exported under its names.
+	// IngressNginx is set if the metrics are also exported under the names that ingress-nginx uses.
 	IngressNginx bool `json:"ingressNginx"`
 }
 
-// Describe returns the part of the Target that follows from the settings, or why the listener cannot work with them.
+// Describe returns the fields of the Target that follow from the settings. It fails if the listener is off or its files are unusable.
 func Describe(r config.RemoteMetrics) (Target, error) {
 	if r.Listen == "" {
 		return Target{}, errors.New("metrics are served on loopback only: set metrics.remote.listen and metrics.remote.allow, and restart the daemon")

@@ -13,13 +13,13 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// sample holds the inputs for one measurement of all resources.
+// sample holds the inputs for one measurement of the host's finite resources, such as file descriptors, conntrack entries and disk space.
 type sample struct {
 	proc    string // where procfs is mounted
 	config  *config.Config
-	proxy   luapush.Resources
+	proxy   luapush.Resources // the usage that nginx has reported
 	busiest busiestEndpoint
-	model   *model.Model // nil before the first build
+	model   *model.Model // the proxy's configuration; nil before the first build
 
 	conntrackUsers map[string]int64
 }
@@ -27,12 +27,13 @@ type sample struct {
 // readSysctl returns the numbers in a file below /proc/sys. They are zero if the file is missing, as it is for a module that is not loaded.
 func readSysctl(proc, name string) (numbers [3]int64) {
 	if text, err := os.ReadFile(filepath.Join(proc, "sys", name)); err == nil {
-		_, _ = fmt.Sscan(string(text), &numbers[0], &numbers[1], &numbers[2]) // most files have fewer
+		_, _ = fmt.Sscan(string(text), &numbers[0], &numbers[1], &numbers[2]) // most files have fewer than three numbers
 	}
 	return numbers
 }
 
-// kernelTable describes a table whose refusals cannot be observed. Entries come and go, so a full table is seldom seen at exactly 100 %.
+// kernelTable returns the usage of a kernel limit. The daemon cannot see the kernel refuse an entry, so it assumes refusals from 99 %.
+// Entries come and go, so even a full table is rarely sampled at exactly 100 %.
 func kernelTable(used, limit int64) luapush.Usage {
 	const practicallyUnlimited = 1 << 50 // systemd sets fs.file-max to the largest integer
 	if limit > practicallyUnlimited {
@@ -41,7 +42,7 @@ func kernelTable(used, limit int64) luapush.Usage {
 	return luapush.Usage{Used: used, Limit: limit, Refused: used >= limit-limit/100}
 }
 
-// fileDescriptors leaves out nginx's workers. They run as another user, and report their own.
+// fileDescriptors measures the whole system and the daemon. nginx's workers run as another user, and report their usage themselves.
 func (s *sample) fileDescriptors() map[string]luapush.Usage {
 	files := readSysctl(s.proc, "fs/file-nr")
 	usages := map[string]luapush.Usage{"system": kernelTable(files[0], files[2])}
@@ -68,11 +69,12 @@ func (s *sample) conntrack() map[string]luapush.Usage {
 	return map[string]luapush.Usage{"table": usage}
 }
 
-// disks names each file system after the configuration key that points to it. A disk is only exhausted once a request has been rejected.
+// disks measures the file systems that headgate uses, each named after its setting. A disk counts as exhausted only once the proxy has
+// rejected a request for lack of space.
 func (s *sample) disks() map[string]luapush.Usage {
 	state := diskUsage(s.config.StateDir)
 	state.Refused = s.proxy.DiskFull
-	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
+	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users // the largest users of buffered request bodies
 	usages := map[string]luapush.Usage{"stateDir": state, "runtimeDir": diskUsage(s.config.RuntimeDir)}
 	if log := s.config.AccessLog; log.Path != "" && !log.Disabled {
 		usages["accessLog"] = diskUsage(filepath.Dir(log.Path))

@@ -14,7 +14,7 @@ type kind struct {
 	// name is used in the status, in the metrics and in the proxy's report.
 	name string
 	unit string
-	// lowPercent is the usage from which the status warns and the alert fires.
+	// lowPercent is the usage at which the resource counts as running low, so that the status warns and the alert fires.
 	lowPercent int64
 	// alert is the name of the Prometheus alert.
 	alert string
@@ -66,7 +66,7 @@ func kinds() []kind {
 	}
 }
 
-// resources evaluates the whole list.
+// resources measures and rates the resources of all kinds.
 func (s *sample) resources() (all []admin.Resource) {
 	for _, k := range kinds() {
 		usages := map[string]luapush.Usage{}

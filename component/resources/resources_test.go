@@ -61,6 +61,8 @@ func fakeProc(t *testing.T, files map[string]string) string {
 	return dir
 }
 
+// Each case fakes files below /proc, or a report from the proxy, and expects a line in the status. A resource is "ok", "low" or
+// "exhausted", and only an exhausted resource makes the host degraded.
 func TestStates(t *testing.T) {
 	conntrack := func(used string) map[string]string {
 		return map[string]string{"sys/net/netfilter/nf_conntrack_count": used, "sys/net/netfilter/nf_conntrack_max": "1000\n"}
@@ -135,7 +137,8 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 		proc := fakeProc(t, map[string]string{
 			"sys/" + portRangeSysctl:    "32768 60999",
 			"sys/net/ipv4/tcp_tw_reuse": reuse,
-			"net/tcp6":                  row("9000", "01") + row("9001", "06") + row("01BB", "01"),
+			// The rows are an established connection, a connection in TIME_WAIT (06), and one from port 443, which is not an ephemeral port.
+			"net/tcp6": row("9000", "01") + row("9001", "06") + row("01BB", "01"),
 		})
 		if got := findBusiestEndpoint(t.Context(), proc, upstreams); got.ports != want {
 			t.Errorf("tcp_tw_reuse=%s: %d ports, want %d", reuse, got.ports, want)
@@ -144,8 +147,8 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 }
 
 func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
-	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd
-	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd
+	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd      // to 192.0.2.2:80, in little-endian hex
+	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd // from 192.0.2.7 to port 443
 	proc := fakeProc(t, map[string]string{
 		"sys/" + portRangeSysctl:               "32768 60999",
 		"sys/net/netfilter/nf_conntrack_count": "80",

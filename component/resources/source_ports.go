@@ -18,11 +18,11 @@ const (
 	// A host may have a million sockets. The pause grows with the time that a scan takes, so that scans use at most 1 % of a core.
 	pausePerScanTime = 100
 	portRangeSysctl  = "net/ipv4/ip_local_port_range" // it also applies to IPv6
-	stateTimeWait    = "06"
+	stateTimeWait    = "06"                           // TIME_WAIT in /proc/net/tcp
 )
 
-// busiestEndpoint is the endpoint to which this host has the most connections. Linux uses a source port once for each destination, so
-// the ports run out for one endpoint at a time.
+// busiestEndpoint is the backend address to which this host has the most connections. Linux can reuse a source port for different
+// destinations, so source ports run out first for this endpoint.
 type busiestEndpoint struct {
 	upstream model.UpstreamID
 	ports    int64
@@ -35,7 +35,7 @@ func (s *sample) sourcePorts() map[string]luapush.Usage {
 	}
 	usage := luapush.Usage{Used: s.busiest.ports, Limit: portRange[1] - portRange[0] + 1}
 	upstream := string(s.busiest.upstream)
-	if s.proxy.NoSourcePort != "" { // the last scan may have missed the peak
+	if s.proxy.NoSourcePort != "" { // nginx has run out of ports for this upstream, even if the last scan missed the peak
 		upstream = s.proxy.NoSourcePort
 		usage.Used = usage.Limit
 		usage.Refused = true
@@ -63,13 +63,15 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 	}
 }
 
+// scanConntrack finds the largest users of the conntrack table, if the table is at least half full.
 func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[string]int64 {
 	if !worthNamingUsers(conntrackTable(procDir)) {
 		return nil
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
-	forwarded, _ := m.host.Forwarded(requestCtx) // without the VIP process, the sockets are still counted
+	// on error, connections that the kernel forwards are missing, but sockets still count
+	forwarded, _ := m.host.Forwarded(requestCtx)
 	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
 

@@ -11,7 +11,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// worthNamingUsers reports whether a resource is full enough to justify the search for its users.
+// worthNamingUsers reports whether a resource is full enough to justify the costly search for its largest users, such as a Service or
+// a client IP. The status names them, so that the operator knows where to look.
 func worthNamingUsers(usage luapush.Usage) bool {
 	return usage.Limit > 0 && usage.Used >= usage.Limit/2
 }
@@ -34,8 +35,8 @@ func serviceOf(upstream model.UpstreamID) string {
 	return "Service " + namespace + "/" + service
 }
 
-// findConntrackUsers estimates which Service and which client IP have the most entries. The daemon may not read the table itself, so it
-// counts the host's TCP sockets, including those in TIME_WAIT, and the open connections that the kernel forwards.
+// findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read
+// the table, so it counts the host's TCP sockets, including those in TIME_WAIT, and the connections that the kernel forwards.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Figures) map[string]int64 {
 	serviceAt := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
@@ -72,7 +73,8 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	return users
 }
 
-// sharedDicts adds the largest namespace to the two dicts that grow with the objects of users. Its amount in bytes is not known.
+// sharedDicts names the largest namespace for the two nginx shared dicts that grow with the number of endpoints and routes. The
+// namespace's amount is 0, because its size in bytes is not known.
 func (s *sample) sharedDicts() map[string]luapush.Usage {
 	usages := map[string]luapush.Usage{}
 	for dict, count := range map[string]func(*model.Model) map[string]int64{"peers": endpointsByNamespace, "metrics": routesByNamespace} {

@@ -1,5 +1,8 @@
-// Package servedstate is the component that compares what this host serves with what its partners serve. vip/served makes the decisions.
-// This package feeds it with sync runs, exchanges its reports, stores its memory, and lists the clusters again when it asks for that.
+// Package servedstate checks whether this gateway host serves the same Kubernetes objects as the other hosts of its group (its
+// partners). A host that lags behind, or reads the wrong cluster, then hands its virtual IPs to a better host.
+//
+// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, exchanges its reports with the
+// partners, saves its state (served.Memory), and lists the clusters again when the tracker asks for that.
 package servedstate
 
 import (
@@ -23,20 +26,20 @@ import (
 	"headgate/vip/served"
 )
 
-// savePause bounds how often the memory is written in a busy cluster.
+// savePause is the minimum time between two writes of the tracker's state.
 const savePause = 5 * time.Second
 
 // Daemon is what the component needs beyond the component.Host.
 type Daemon struct {
-	// Watch is nil unless the home is a cluster.
+	// Watch reads the home, which is the source of the routes. It is nil if that source is not a cluster.
 	Watch *kubewatch.Source
-	// Failing reports that the home cannot be read, and Holding that its loss guard holds objects back.
+	// Failing reports whether the home cannot be read. Holding reports whether a suspicious mass deletion is being held back.
 	Failing, Holding func() bool
 	// Beats is the heartbeat counter of the reconcile loop.
 	Beats func() uint64
 }
 
-// Keeper is the Service of the component. It is safe for concurrent use.
+// Monitor runs the tracker. It is safe for concurrent use.
 type Keeper struct {
 	host     *component.Host
 	daemon   Daemon
@@ -44,17 +47,17 @@ type Keeper struct {
 	log      *slog.Logger
 
 	lastRun atomic.Pointer[component.Sync]
-	synced  chan struct{} // capacity 1: only the newest sync run counts
-	unsaved chan struct{} // capacity 1: the tracker's memory has changed
+	synced  chan struct{} // signals that lastRun has changed
+	unsaved chan struct{} // signals that the tracker's state must be saved
 
 	mu       sync.Mutex // guards the fields below
 	tracker  *served.Tracker
 	members  []string
-	expected int
-	observed bool // the tracker has seen a sync run
+	expected int  // the number of configured partners
+	observed bool // the tracker has seen a configuration that this process has built
 }
 
-// Component always runs, because a reload can add the host to a group. The Keeper is nil if Host.Private is set.
+// Component always runs, because a reload can add the host to a group. The Monitor is nil in the temporary gateway of a command.
 func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Keeper) {
 	c := component.Component{Name: "served-state"}
 	if h.Private {
@@ -77,7 +80,7 @@ func (k *Keeper) afterSync(run component.Sync) {
 	}
 }
 
-// with calls use with the tracker, and has its memory saved if that changes.
+// withTracker calls use under the lock, and schedules a save if the tracker's state has changed.
 func (k *Keeper) with(use func(t *served.Tracker, now time.Time)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -93,7 +96,7 @@ func (k *Keeper) load(context.Context) error {
 	if err != nil {
 		k.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
-	if k.host.FirstStart { // without a state log, the proxy does not serve what the file describes
+	if k.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
 		memory = served.Memory{Group: memory.Group}
 	}
 	k.mu.Lock()
@@ -104,7 +107,8 @@ func (k *Keeper) load(context.Context) error {
 	return nil
 }
 
-// keepSaved does not fail on a full disk. The status already reports that, and an outdated file only makes the state look older.
+// saveLoop saves the tracker's state after each change. A full disk is not fatal: the status already reports it, and an outdated file
+// only makes this host's state look older than it is.
 func (k *Keeper) keepSaved(ctx context.Context) error {
 	failing := false
 	save := func() {
@@ -135,7 +139,7 @@ func (k *Keeper) keepSaved(ctx context.Context) error {
 	return nil
 }
 
-// Summary returns what the VIP process sends to the other hosts, and the fault that lowers this host's grade, if any.
+// Summary returns the description of the served state that goes into this host's heartbeats, and any fault that the comparison has found.
 func (k *Keeper) Summary() (s served.Summary, found served.Finding) {
 	if !k.host.InGroup() {
 		return s, found

@@ -10,19 +10,22 @@ import (
 	"headgate/vip/served"
 )
 
-// digest sums up the objects that a host has read. It covers the input of the build, because the output also depends on each host's
-// configuration and health checks. An update costs only as much as the objects that have changed.
+// digest checksums the Kubernetes objects that a gateway host has read, so that hosts can compare whether they have the same objects.
+// It does not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
+//
+// Each object adds its checksum to one of several buckets. So an update only has to subtract and add the objects that have changed.
 type digest struct {
-	// local is set if the home is not a cluster.
+	// local is set if the objects come from manifests instead of a cluster.
 	local bool
 	sums  served.Sums
-	last  map[string]*snapshot.Snapshot // by the name of the cluster; "" is the home
+	last  map[string]*snapshot.Snapshot // the previous objects, by cluster name; "" is the main (home) cluster
 }
 
 // update returns the sums of a snapshot and of the other clusters that it uses.
 func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 	if objects.SecretGrants != nil {
-		// A host keeps watching a granted namespace after its last reference is gone, so two healthy hosts can have different Secrets.
+		// Secrets are only read in namespaces that grant access. A host keeps watching such a namespace after its last reference is gone, so
+		// two healthy hosts can have different Secrets.
 		withoutSecrets := *objects
 		withoutSecrets.Secrets = nil
 		objects = &withoutSecrets

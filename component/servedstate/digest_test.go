@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Gateway hosts compare a digest of their Kubernetes objects to find out whether one lags behind. TLS Secrets normally count. With
+// SecretGrants, however, each host watches Secrets only in some namespaces, which may differ between healthy hosts. Secrets must then
+// be left out.
 func TestSecretsCountOnlyIfAllAreListed(t *testing.T) {
 	meta := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "tls"}, UID: "1"}
 	secrets := []*snapshot.Secret{{Meta: meta, Type: "kubernetes.io/tls"}}

@@ -15,16 +15,18 @@ import (
 	"headgate/vip/served"
 )
 
+// The gateway hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags
+// behind the others (its partners). This file sends and receives these reports.
 const (
 	topic gossip.Topic = "served"
-	// A host sends its report within sendInterval of a change. It repeats an unchanged one after repeatInterval, which keeps the
-	// clocks of the group together.
+	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the
+	// hosts' shared logical clock in step.
 	sendInterval   = time.Second
 	repeatInterval = 30 * time.Second
 	// membersInterval is how often a host that has nothing to send looks for new members.
 	membersInterval = 5 * time.Second
 	askTimeout      = 2 * time.Second
-	// checkAttempts is how often a starting host asks a silent partner before it takes addresses without a comparison.
+	// checkAttempts is how often a starting host tries an unresponsive partner. After that, it may take virtual IPs without a comparison.
 	checkAttempts = 3
 )
 
@@ -97,7 +99,7 @@ func (k *Keeper) updateMembers(ctx context.Context, links map[string]*link) {
 	names, err := k.host.Channel(topic).Members(ctx)
 	maps.DeleteFunc(links, func(name string, _ *link) bool { return !slices.Contains(names, name) })
 	if err != nil {
-		return // the VIP process is not running, which says nothing about the other hosts
+		return // the local process that knows the members is down, so do not conclude that they are gone
 	}
 	for _, name := range names {
 		if links[name] == nil {
@@ -124,7 +126,8 @@ func (k *Keeper) send(ctx context.Context, name string, l *link) {
 	response, err := group.Ask[message](ctx, k.host.Channel(topic), name, request)
 	if err != nil {
 		l.failures++
-		l.pause = group.Backoff(l.pause, nil) // no long pause for an older release: after its upgrade it needs our changes at once
+		// nil avoids the long backoff for older releases, which need the report as soon as they are upgraded
+		l.pause = group.Backoff(l.pause, nil)
 		l.retryAt = time.Now().Add(l.pause)
 		if l.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
 			k.with(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })

@@ -12,16 +12,19 @@ import (
 	"headgate/vip/served"
 )
 
-// busyAfter is how long the loop's heartbeat must stand still for a sync run to count as slow. An idle loop beats once a second.
+// busyAfter is how long the reconcile loop's heartbeat counter must stand still for the loop to count as busy with a slow build. An
+// idle loop increments the counter once a second.
 const busyAfter = 1500 * time.Millisecond
 
-// observer turns the daemon's state into observations. It belongs to the goroutine of Keeper.observe.
+// observer tells a served.Tracker which Kubernetes objects this gateway host serves, and how healthy its watches are. The tracker
+// compares that with the other hosts. "The home" is the source of the routes, and a run is one successful update of the proxy. Only
+// the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Keeper
 	digest   digest
-	digested *component.Sync
+	digested *component.Sync // the last run that digest has processed
 	state    served.State
-	// readings has the reading of each cluster that the proxy serves, by name; "" is the home.
+	// readings describes, for each cluster, the last full listing that has reached the proxy. The key "" is the home.
 	readings map[string]kubewatch.Reading
 	beats    uint64
 	beatenAt time.Time
@@ -45,6 +48,7 @@ func (k *Keeper) observe(ctx context.Context) error {
 	}
 }
 
+// step passes one observation to the tracker. If the tracker suspects a stalled watch, it lists all clusters again.
 func (o *observer) step() {
 	run := o.lastRun.Load()
 	observation := o.observation(run)
@@ -86,29 +90,32 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	var names []string
 	for i, other := range others {
 		listed := o.reading(other.Name, other.Watch, run).Began
+		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
 		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << (1 + i%31), Failing: other.Failing, Listed: listed})
 		result.Holding = result.Holding || other.Holding
 		names = append(names, other.Name)
 	}
-	if run == nil || home.Began.IsZero() { // the proxy serves the state log, or the stored copy of the home
+	if run == nil || home.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
 		return result
 	}
 	o.count(run)
 	c := &o.host.Config
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
+	// Only hosts with the same Scope can compare their checksums. The value 0 is reserved for "unknown".
 	o.state.Scope = max(1, hash(o.host.Version, o.digest.local, home.Cluster, namespaces, readsGateways, names))
 	o.state.Cluster = home.Cluster
 	o.state.Shares = division.Shares
 	o.state.Shift = division.Shift
-	if home.Kubeconfig == run.Objects.Kubeconfig { // during a change of home, the name must not get ahead of the identity
+	// while the home is changing, do not report the new name together with the old cluster's identity
+	if home.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}
 	result.State = new(o.state)
 	return result
 }
 
-// reading ignores a new listing until a sync run has applied it.
+// appliedReading returns a cluster's latest listing that has reached the proxy.
 func (o *observer) reading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
 		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
@@ -118,7 +125,7 @@ func (o *observer) reading(name string, watch *kubewatch.Source, run *component.
 	return o.readings[name]
 }
 
-// count updates the sums and the number of routes.
+// updateSums updates the checksums and the number of routes, once per run.
 func (o *observer) count(run *component.Sync) {
 	if run == o.digested {
 		return

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// followPause is the least time between two builds that only keep the Judge close to what is served.
+// minRebuildInterval is the minimum time between two background builds.
 const followPause = time.Second
 
 var (
@@ -21,32 +21,35 @@ var (
 	errPanic     = errors.New("the check has panicked on the edge host; please report this bug")
 )
 
-// Pass is what the daemon serves, and how.
+// Pass is the result of one pass of the daemon's reconcile loop: the objects, the build options, and the configuration built from them.
 type Pass struct {
-	// Options is the same pointer while neither they nor StrictPathTypes change.
+	// Options keeps the same pointer until the options or StrictPathTypes change.
 	Options         *compose.Options
 	StrictPathTypes bool
 	Result          *compose.Result
 	Objects         *snapshot.Snapshot
-	// Classless are the Ingresses without a class that are served, sorted.
+	// Classless lists the Ingresses that are served although they have no class, sorted.
 	Classless []snapshot.Key
 }
 
-// court owns the Judge, and lets one review at a time use it. The daemon's loop never waits for it.
+// reviewer validates admission requests, one at a time. It does that with an admission.Judge, which builds the gateway's configuration
+// with the proposed change. The builder is incremental, so the reviewer also keeps it up to date in the background. It is separate
+// from the daemon's own builder, so the reconcile loop never waits for a review.
 type court struct {
 	config *Config
 	pass   atomic.Pointer[Pass]
-	passed chan struct{} // capacity 1: a signal, not a queue
-	ready  atomic.Bool
+	passed chan struct{}
+	ready  atomic.Bool // the first background build has finished
 
-	// turn is held while the rest is used. It is a channel, so that a review can stop waiting.
+	// lock guards the fields below. It is a channel instead of a mutex, so that a review can stop waiting when its context ends.
 	turn     chan struct{}
 	judge    *admission.Judge
 	options  *compose.Options
 	state    admission.State
-	panicked bool // the last build did
+	panicked bool // the last build has panicked
 }
 
+// run rebuilds in the background after each pass of the daemon, until ctx ends.
 func (c *court) run(ctx context.Context) error {
 	for {
 		select {
@@ -56,7 +59,7 @@ func (c *court) run(ctx context.Context) error {
 		}
 		c.turn <- struct{}{}
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		_ = c.survive(func() { c.follow(limited, c.pass.Load()) }) // it is logged, and the next review tries again
+		_ = c.survive(func() { c.follow(limited, c.pass.Load()) }) // the panic is logged, and the next review tries again
 		cancel()
 		<-c.turn
 		c.ready.Store(true)
@@ -68,7 +71,7 @@ func (c *court) run(ctx context.Context) error {
 	}
 }
 
-// follow is called with the turn.
+// rebuild brings the validator up to date, and replaces it if the options have changed. The caller holds the lock.
 func (c *court) follow(ctx context.Context, p *Pass) {
 	if p.Options != c.options {
 		c.options = p.Options
@@ -79,7 +82,8 @@ func (c *court) follow(ctx context.Context, p *Pass) {
 	c.judge.Follow(ctx, c.state, time.Now())
 }
 
-// refresh takes the objects from the watch, not from the last pass: one kubectl apply creates a Service and its Ingress faster than that.
+// refreshObjects takes the newest objects from the watch. The objects of the last pass could be too old, because one "kubectl apply"
+// may create a Service and then its Ingress before the next pass.
 func (c *court) refresh(p *Pass) {
 	objects := *c.config.Objects()
 	objects.Resolutions = p.Objects.Resolutions
@@ -110,7 +114,7 @@ func (c *court) review(ctx context.Context, change admission.Change) (admission.
 	return verdict, err
 }
 
-// survive keeps a panic of the Judge's build from ending the daemon. It is called with the turn.
+// withRecover runs build, and turns a panic into errPanic so that it does not crash the daemon. The caller holds the lock.
 func (c *court) survive(build func()) (err error) {
 	defer func() {
 		cause := recover()
@@ -118,7 +122,7 @@ func (c *court) survive(build func()) (err error) {
 			c.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
 		}
 		if c.panicked = cause != nil; c.panicked {
-			c.options = nil // the next build gets a new Judge, because this one is only partly updated
+			c.options = nil // forces a new validator, because this one may be only partly updated
 			err = errPanic
 		}
 	}()

@@ -14,19 +14,21 @@ import (
 
 var errNoKeys = errors.New("the webhook is not registered: run headgate webhook install")
 
-// keyring follows the Secret. A copy on disk lets a restarted daemon answer before it has read the cluster.
+// keyring holds the CA of the admission webhook, and issues the webhook's serving certificate from it. The CA comes from a Secret. A
+// copy on disk lets a restarted daemon respond before it has read the cluster.
 type keyring struct {
 	config *Config
 	log    *slog.Logger
 
-	mu      sync.Mutex // guards what follows
-	seen    bool       // the cluster has been read
-	text    []byte
-	keys    *Keys // nil: none
+	mu      sync.Mutex // guards the fields below
+	seen    bool
+	text    []byte // the Secret's last content, to detect changes
+	keys    *Keys  // nil while the webhook is not registered
 	serving *tls.Certificate
 	renew   time.Time
 }
 
+// restore loads the copy from disk, unless the cluster has already been read.
 func (r *keyring) restore() {
 	keys, err := statefile.Load(r.config.File, ParseKeys)
 	if err != nil {
@@ -40,7 +42,7 @@ func (r *keyring) restore() {
 	}
 }
 
-// take reads the Secret of a complete snapshot. A damaged one leaves the keys as they are.
+// update reads the keys from the Secret in a complete snapshot of the cluster. If the Secret is malformed, the current keys stay.
 func (r *keyring) take(s *snapshot.Snapshot) {
 	var text []byte
 	kind, _ := snapshot.KindNamed("Secret")
@@ -71,21 +73,23 @@ func (r *keyring) take(s *snapshot.Snapshot) {
 	}
 }
 
-// current is nil without keys.
+// current returns the keys, or nil if there are none.
 func (r *keyring) current() *Keys {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.keys
 }
 
-// certificate issues a new one when the last has reached half of its life.
+// certificate returns the serving certificate. It issues a new certificate after half of the lifetime, or if the clock was set back to
+// before the certificate was issued.
 func (r *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.keys == nil {
 		return nil, errNoKeys
 	}
-	if now = now.Round(0); r.serving == nil || now.After(r.renew) || now.Before(r.renew.Add(-servingLife/2)) { // by the wall clock, which may be set back
+	// Round(0) drops the monotonic reading, so that the comparisons use the wall clock.
+	if now = now.Round(0); r.serving == nil || now.After(r.renew) || now.Before(r.renew.Add(-servingLife/2)) {
 		r.serving, err = r.keys.issue(now)
 		r.renew = now.Add(servingLife / 2)
 	}
