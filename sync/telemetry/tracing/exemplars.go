@@ -9,10 +9,12 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// generation is how many exemplars are collected before older ones are forgotten. Two generations take about 8 MiB.
+// generation is the number of exemplars at which the current map becomes the previous map, and the previous map is discarded. Two full
+// maps take about 8 MiB.
 const generation = 16384
 
-// Exemplar is a request whose spans have arrived at the receiver.
+// Exemplar links a bucket of the request duration histogram to the trace of one request in that bucket. Only requests whose spans were
+// exported successfully become exemplars.
 type Exemplar struct {
 	TraceID string
 	Seconds float64
@@ -24,7 +26,7 @@ type bucketKey struct {
 	bucket int
 }
 
-// Exemplars holds the newest one for each route and bucket of the request durations.
+// Exemplars holds the newest Exemplar for each route and histogram bucket.
 type Exemplars struct {
 	lock       sync.Mutex
 	young, old map[bucketKey]Exemplar
@@ -34,7 +36,7 @@ func (x *Exemplars) remember(records []*record) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	for _, r := range records {
-		if r.Status == http.StatusSwitchingProtocols { // tunnels are in no histogram
+		if r.Status == http.StatusSwitchingProtocols { // upgraded connections, such as WebSockets, are not in the histogram
 			continue
 		}
 		if x.young == nil || len(x.young) >= generation {
@@ -45,7 +47,7 @@ func (x *Exemplars) remember(records []*record) {
 	}
 }
 
-// Exemplar returns that of a bucket, by its index.
+// Exemplar returns the exemplar of a route for the histogram bucket with the given index.
 func (x *Exemplars) Exemplar(route traffic.RouteKey, bucket int) (Exemplar, bool) {
 	x.lock.Lock()
 	defer x.lock.Unlock()

@@ -20,25 +20,25 @@ const (
 	takeInterval = 500 * time.Millisecond
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = 30 * time.Second
-	// retryFor is how long one batch is tried.
+	// retryFor is how long the export of one batch is retried before the batch is dropped.
 	retryFor = 5 * time.Minute
-	// flushTimeout is how long a receiver may delay the end of the daemon.
+	// flushTimeout is how long the final export may delay the daemon's shutdown.
 	flushTimeout = time.Second
 )
 
-// Config connects an Exporter. The functions are called from its goroutines.
+// Config holds the dependencies of an Exporter. The functions are called from the Exporter's goroutines.
 type Config struct {
-	// Settings returns those in force.
+	// Settings returns the current tracing settings.
 	Settings func() config.Tracing
-	// Take fetches the proxy's records, each ended by NUL, and the number of those that it has dropped.
+	// FetchRecords returns the proxy's new records, each terminated by NUL, and the number of records that the proxy had to drop.
 	Take func(context.Context) ([]byte, uint64, error)
-	// Model returns what is served, or nil.
+	// Model returns the routing configuration that the proxy currently serves, or nil.
 	Model         func() *model.Model
 	Host, Version string
 	Log           *slog.Logger
 }
 
-// Stats count traced requests since the start, except RejectedSpans and Retries.
+// Stats holds the Exporter's counters since its start. All count traced requests, except RejectedSpans and Retries.
 type Stats struct {
 	Exported, DroppedByProxy, DroppedByQueue, DroppedByExport uint64
 	RejectedSpans, Retries                                    uint64
@@ -47,17 +47,18 @@ type Stats struct {
 	Error string
 }
 
-// Exporter moves records from the proxy to the receiver. Neither waits for the other.
+// Exporter fetches a record for each traced request from the proxy (nginx), converts the records to spans, and sends them to an OTLP
+// receiver. A bounded queue lies in between, so a slow receiver never slows down the proxy.
 type Exporter struct {
 	Exemplars
 
 	config Config
 	sender sender
 	post   func(context.Context, config.Tracing, []byte) (uint64, error)
-	full   chan struct{} // capacity 1: a batch is complete
+	full   chan struct{} // signals that the queue holds a full batch; capacity 1
 
-	mu    sync.Mutex // guards the rest
-	queue [][]byte   // a batch leaves it once it is exported or given up
+	mu    sync.Mutex // guards the fields below
+	queue [][]byte   // records stay here until they have been exported or dropped
 	stats Stats
 }
 
@@ -77,7 +78,8 @@ func (e *Exporter) Stats() Stats {
 	return s
 }
 
-// Run exports until ctx ends, and then tries to deliver the queue. What the proxy still holds is left to the next daemon.
+// Run exports until ctx is canceled, and then tries to flush the queue. Records that are still in the proxy are exported after the
+// daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
 	sending, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -97,6 +99,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 	return nil
 }
 
+// take moves the proxy's new records into the queue, and counts the records that do not fit.
 func (e *Exporter) take(ctx context.Context) {
 	settings := e.config.Settings()
 	if settings.Endpoint == "" {
@@ -104,7 +107,7 @@ func (e *Exporter) take(ctx context.Context) {
 	}
 	lines, dropped, err := e.config.Take(ctx)
 	if err != nil {
-		return // the status reports a proxy that does not answer
+		return // the daemon's status already reports an unreachable proxy
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -121,6 +124,7 @@ func (e *Exporter) take(ctx context.Context) {
 	}
 }
 
+// drain exports batches until the queue is empty.
 func (e *Exporter) drain(ctx context.Context) {
 	for ctx.Err() == nil {
 		settings := e.config.Settings()
@@ -142,7 +146,7 @@ func (e *Exporter) drain(ctx context.Context) {
 	}
 }
 
-// export returns how many of the records have arrived.
+// export converts a batch of records to spans and sends them. It returns the number of records that were delivered.
 func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch [][]byte) int {
 	var records []*record
 	var spans []span
@@ -164,7 +168,8 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 	return len(records)
 }
 
-// deliver reads the settings for each attempt, so that a corrected endpoint gets what was meant for the wrong one.
+// deliver posts the body with retries, and reports whether it succeeded. It reads the settings again for each attempt, so that the
+// batch still arrives if an operator corrects the endpoint.
 func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 	deadline := time.Now().Add(retryFor)
 	backoff := retry.Backoff{Initial: firstBackoff, Max: maxBackoff}
@@ -194,7 +199,7 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 	}
 }
 
-// report logs when exports begin to fail, and when they work again.
+// report updates the statistics after an attempt. It logs only when exports start to fail and when they recover.
 func (e *Exporter) report(rejected uint64, err error) {
 	e.mu.Lock()
 	failing := e.stats.Error != ""

@@ -20,9 +20,11 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
+// line is a minimal record of one traced request, in the format that the proxy writes.
 const line = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
 
-// The proxy delivers five records and one drop into a queue of four. Time is simulated.
+// The proxy delivers five records, and reports that it has dropped one more. The queue holds four, which make two batches. In each
+// case the receiver fails with err for the first failFor, and the exporter runs for runFor. Time is simulated.
 func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 	refused := errors.New("refused")
 	for name, c := range map[string]struct {
@@ -71,6 +73,8 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 	}
 }
 
+// The receiver requires TLS and the token "hush", which must never appear in an error. want is a part of post's printed results: the
+// number of rejected spans, and the error.
 func TestPost(t *testing.T) {
 	receiver := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -79,7 +83,7 @@ func TestPost(t *testing.T) {
 		case r.URL.Path != "/v1/traces":
 			http.Redirect(w, r, "/v1/traces", http.StatusTemporaryRedirect)
 		default:
-			_, _ = w.Write([]byte{0x0a, 0x02, 0x08, 0x03}) // three spans are rejected
+			_, _ = w.Write([]byte{0x0a, 0x02, 0x08, 0x03}) // a protobuf response with rejected_spans = 3
 		}
 	}))
 	receiver.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
@@ -111,6 +115,8 @@ func TestPost(t *testing.T) {
 	}
 }
 
+// Without the load balancer's timestamps, the attempts are laid out backwards from the end of the request, which took 6 s. Each
+// expected line has the endpoint, the error type, and the start and end in milliseconds.
 func TestTriesWithoutTimesOfPicks(t *testing.T) {
 	r := record{
 		Micros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",

@@ -2,8 +2,9 @@ package tracing
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// message is one of opentelemetry/proto/{collector/trace,trace,resource,common}/v1, whose field numbers are stable. The generated
-// package of the collector's service would bring gRPC into the binary.
+// message is an encoded protobuf message of OTLP, the OpenTelemetry protocol. The append methods each add a field.
+// The messages are encoded by hand, because the generated package would link gRPC into the binary. The constants in this file are the
+// field numbers from opentelemetry/proto/{collector/trace,trace,resource,common}/v1, which are stable.
 type message []byte
 
 func (m message) bytes(field protowire.Number, value []byte) message {
@@ -22,9 +23,10 @@ func (m message) fixed64(field protowire.Number, value int64) message {
 	return protowire.AppendFixed64(protowire.AppendTag(m, field, protowire.Fixed64Type), uint64(value))
 }
 
-// attributes appends a KeyValue for each.
-func (m message) attributes(field protowire.Number, list attributes) message {
-	const key, value, stringValue, intValue = 1, 2, 1, 3
+// appendAttributes appends a KeyValue message for each attribute.
+func (m message) appendAttributes(field protowire.Number, list attributes) message {
+	const key, value = 1, 2            // fields of KeyValue
+	const stringValue, intValue = 1, 3 // fields of AnyValue
 	var pair, anyValue message
 	for _, a := range list {
 		if a.text != "" {
@@ -41,11 +43,23 @@ func (m message) attributes(field protowire.Number, list attributes) message {
 // span appends the fields of a Span.
 func (m message) span(s span) message {
 	const (
-		traceID, spanID, traceState, parentSpanID, name, kind, startTime, endTime, attributes, status = 1, 2, 3, 4, 5, 6, 7, 8, 9, 15
-		code, codeError                                                                               = 3, 2
+		// Fields of Span.
+		traceID      = 1
+		spanID       = 2
+		traceState   = 3
+		parentSpanID = 4
+		name         = 5
+		kind         = 6
+		startTime    = 7
+		endTime      = 8
+		attributes   = 9
+		status       = 15
+
+		code      = 3 // field of Status
+		codeError = 2 // its value STATUS_CODE_ERROR
 	)
 	m = m.bytes(traceID, s.trace).bytes(spanID, s.id).text(traceState, s.state).bytes(parentSpanID, s.parent).text(name, s.name).
-		varint(kind, s.kind).fixed64(startTime, s.start.UnixNano()).fixed64(endTime, s.end.UnixNano()).attributes(attributes, s.attributes)
+		varint(kind, s.kind).fixed64(startTime, s.start.UnixNano()).fixed64(endTime, s.end.UnixNano()).appendAttributes(attributes, s.attributes)
 	if s.failed {
 		m = m.bytes(status, message{}.varint(code, codeError))
 	}
@@ -54,17 +68,22 @@ func (m message) span(s span) message {
 
 // exportRequest encodes an ExportTraceServiceRequest.
 func exportRequest(of attributes, list []span) message {
-	const resourceSpans, resource, resourceAttributes, scopeSpans, scope, scopeName, spans = 1, 1, 1, 2, 1, 1, 2
+	const resourceSpans = 1           // field of ExportTraceServiceRequest
+	const resource, scopeSpans = 1, 2 // fields of ResourceSpans
+	const resourceAttributes = 1      // field of Resource
+	const scope, spans = 1, 2         // fields of ScopeSpans
+	const scopeName = 1               // field of InstrumentationScope
 	scoped := message{}.bytes(scope, message{}.text(scopeName, "headgate"))
 	var one message
 	for _, s := range list {
 		one = one[:0].span(s)
 		scoped = scoped.bytes(spans, one)
 	}
-	return message{}.bytes(resourceSpans, message{}.bytes(resource, message{}.attributes(resourceAttributes, of)).bytes(scopeSpans, scoped))
+	encodedResource := message{}.appendAttributes(resourceAttributes, of)
+	return message{}.bytes(resourceSpans, message{}.bytes(resource, encodedResource).bytes(scopeSpans, scoped))
 }
 
-// field returns the encoded value of a field; nil if it is missing or the message is damaged.
+// field returns the encoded value of a field, or nil if the field is missing or the message is malformed.
 func (m message) field(number protowire.Number, of protowire.Type) []byte {
 	for {
 		found, kind, n := protowire.ConsumeField(m)

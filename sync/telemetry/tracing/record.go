@@ -1,5 +1,5 @@
-// Package tracing turns the proxy's records of traced requests into OpenTelemetry spans, and exports them by OTLP/HTTP. The proxy
-// decides what is traced (lua/headgate/telemetry/tracing.lua). daemon runs it.
+// Package tracing turns the proxy's records of traced requests into OpenTelemetry spans, and exports them over OTLP/HTTP. It runs in
+// the daemon. The proxy (nginx) decides which requests are traced: see lua/headgate/telemetry/tracing.lua.
 package tracing
 
 import (
@@ -10,16 +10,18 @@ import (
 	"time"
 )
 
-// record is one request, as tracing.lua writes it.
+// record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Context is a traceparent with the IDs of the trace and of the last try. Parent is the client's, if it was continued.
+	// Context is a W3C traceparent with the trace ID and the span ID of the last attempt to reach a backend. Parent is the client's
+	// traceparent, if the proxy continued the client's trace. State is the tracestate header.
 	Context, Parent, State string
-	Reason                 string // share, parent, error or slow
-	StartMs, Micros        int64
-	// Picks are the beginning and end of each call of the balancer, in microseconds from the start. Most requests that were not
-	// sampled at their arrival have none.
+	Reason                 string // why the request was traced: "share" (random sampling), "parent", "error" or "slow"
+	StartMs, Micros        int64  // the start in Unix milliseconds, and the duration in microseconds
+	// Picks holds the start and end of each call of the load balancer, in microseconds since the start of the request. It is usually
+	// empty if the request was not sampled on arrival.
 	Picks []int64
-	// Route is the label of the route. The metrics have counted Seconds under the label Counted, which may be a canary's.
+	// Route is the metrics label of the matched route. MetricsLabel is the label under which the duration Seconds was actually counted,
+	// which may be the label of a canary route.
 	Route, Counted string
 	Seconds        float64
 
@@ -28,24 +30,25 @@ type record struct {
 	Status                                           int
 
 	Upstream, Pool string
-	// These are nginx's lists, with one value for each try.
+	// These fields hold nginx's $upstream_* variables, which are lists with one value per attempt.
 	Peers, Statuses, Connects, Headers, Times string
-	// Mark is $headgate_peer, which ends in "-" if the balancer refused the last try.
+	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer refused the last attempt.
 	Mark string
-	// Failure is the reason for which the request has failed, if it has.
+	// Failure is the reason why the request failed, or empty.
 	Failure string
 
-	trace, lastTry, parent []byte
+	trace, lastTry, parent []byte // decoded from Context and Parent
 }
 
-// parseRecord leaves a field empty if the proxy has left it out, or cut it as earlier versions did.
+// parseRecord parses a record, in which each field ends with "\r". A field stays empty if it is missing or truncated, as it can be in
+// records from earlier versions of the proxy.
 func parseRecord(line []byte) (*record, bool) {
 	r := &record{}
 	var numbers string
-	rest := strings.ToValidUTF8(string(line), "\uFFFD") // a receiver may refuse the whole batch otherwise
+	rest := strings.ToValidUTF8(string(line), "\uFFFD") // invalid UTF-8 could make the receiver reject the whole batch
 	for _, field := range []*string{
 		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.Counted, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
-		// variables of nginx
+		// The remaining fields are nginx variables.
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.Received, &r.Sent, &r.Mark, &r.Peers, &r.Statuses, &r.Connects, &r.Headers, &r.Times,
 		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State, &r.Failure,
 	} {
@@ -70,7 +73,7 @@ func parseRecord(line []byte) (*record, bool) {
 	return r, r.trace != nil
 }
 
-// ids returns those in a traceparent, or nil.
+// ids returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is malformed.
 func ids(traceparent string) (trace, span []byte) {
 	if len(traceparent) < 55 {
 		return nil, nil
@@ -84,20 +87,22 @@ func ids(traceparent string) (trace, span []byte) {
 
 func (r *record) start() time.Time { return time.UnixMilli(r.StartMs) }
 
-// at returns a moment of the request. It lies within the request even if the clock was set meanwhile.
+// at converts an offset from the start of the request to a time. The offset is clamped to the request's duration, in case the clock
+// was adjusted during the request.
 func (r *record) at(micros int64) time.Time {
 	return r.start().Add(time.Duration(max(0, min(micros, r.Micros))) * time.Microsecond)
 }
 
-// try is one call of the balancer, and what came of it. Times are in microseconds from the start of the request.
+// try is one attempt to send the request to a backend endpoint (peer), including the load balancer's choice of that endpoint. Times
+// are in microseconds since the start of the request.
 type try struct {
-	peer                netip.AddrPort // not valid if none was picked
+	peer                netip.AddrPort // invalid if no endpoint was chosen
 	status              int
 	connected, answered bool
 	picking, begin, end int64
 }
 
-// failure is the error.type of a try; "" if it has none.
+// failure returns the value of the span attribute error.type, or "" if the attempt succeeded.
 func (t try) failure() string {
 	switch {
 	case t.answered && t.status >= 400:
@@ -112,13 +117,14 @@ func (t try) failure() string {
 		return "connect_timeout"
 	case !t.connected:
 		return "connect_failed"
-	case t.status != 502: // nginx notes no header time for an answer whose status causes a retry
+	case t.status != 502: // nginx records no header time for a response whose status triggers a retry
 		return strconv.Itoa(t.status)
 	}
 	return "bad_response"
 }
 
-// column returns the values of a list such as "502, 504 : 200" by their index; "-" beyond its end.
+// column splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the end), and
+// the number of values.
 func column(list string) (value func(int) string, n int) {
 	values := strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 	return func(i int) string {
@@ -129,6 +135,8 @@ func column(list string) (value func(int) string, n int) {
 	}, len(values)
 }
 
+// tries reconstructs the attempts from nginx's lists. It works backwards from the end of the request, because without Picks only the
+// duration of each attempt is known.
 func (r *record) tries() []try {
 	peer, n := column(r.Peers)
 	status, _ := column(r.Statuses)
@@ -140,15 +148,16 @@ func (r *record) tries() []try {
 	for i := n - 1; i >= 0; i-- {
 		t := try{connected: connect(i) != "-", answered: header(i) != "-", end: end}
 		if i < n-1 || !strings.HasSuffix(r.Mark, "-") {
-			t.peer, _ = netip.ParseAddrPort(peer(i)) // anything else is the pool's own server, which answers 503
+			t.peer, _ = netip.ParseAddrPort(peer(i)) // fails for the pool's fallback server, which responds with 503
 		}
 		t.status, _ = strconv.Atoi(status(i))         // 0 for "-"
-		seconds, _ := strconv.ParseFloat(took(i), 64) // likewise
+		seconds, _ := strconv.ParseFloat(took(i), 64) // 0 for "-"
 		micros := int64(seconds * 1e6)
 		t.picking, t.begin = end-micros, end-micros
 		if len(r.Picks) == 2*n {
 			t.picking, t.begin = r.Picks[2*i], r.Picks[2*i+1]
-			// A slow client may read a buffered answer long after the try. nginx's clock ticks up to 10 ms apart.
+			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
+			// nginx's clock is that coarse.
 			if end-t.begin-micros > 10_000 {
 				t.end = t.begin + micros
 			}

@@ -27,26 +27,26 @@ const (
 	maxResponseBytes = 64 << 10
 )
 
-// statusError is an answer of the receiver other than success. Its body is left out: it may repeat credentials.
+// statusError is a non-2xx response from the OTLP receiver. The body is left out, because it might echo credentials.
 type statusError struct {
 	status int
-	after  time.Duration // Retry-After
+	after  time.Duration // from the Retry-After header
 }
 
 func (e *statusError) Error() string {
 	return fmt.Sprintf("the receiver answers %d %s", e.status, http.StatusText(e.status))
 }
 
-// retryable follows the specification of OTLP/HTTP.
+// retryable reports whether the OTLP/HTTP specification allows a retry: for 429, 502, 503 and 504.
 func (e *statusError) retryable() bool {
 	return e.status == http.StatusTooManyRequests || e.status >= http.StatusBadGateway && e.status <= http.StatusGatewayTimeout
 }
 
-// sender posts to the receiver. It belongs to one goroutine.
+// sender posts encoded spans to the OTLP receiver. It is not safe for concurrent use.
 type sender struct {
 	agent       string
 	transport   *http.Transport
-	authorities []byte // that transport was made for
+	authorities []byte // the CA certificates with which transport was built
 	zipper      *gzip.Writer
 }
 
@@ -56,7 +56,7 @@ func (s *sender) close() {
 	}
 }
 
-// trust makes a new transport when the file has changed.
+// trust creates the transport on first use, and replaces it whenever the content of caFile has changed.
 func (s *sender) trust(caFile string) (err error) {
 	var pem []byte
 	var pool *x509.CertPool
@@ -67,7 +67,7 @@ func (s *sender) trust(caFile string) (err error) {
 		if pem, err = textfile.PEM(pem); err != nil {
 			return fmt.Errorf("tracing.caFile: %s: %w", caFile, err)
 		}
-		pem = append(pem, '\n') // an empty file is not the same as none
+		pem = append(pem, '\n') // so that an empty file does not compare equal to having no caFile
 	}
 	if s.transport != nil && bytes.Equal(pem, s.authorities) {
 		return nil
@@ -86,7 +86,7 @@ func (s *sender) trust(caFile string) (err error) {
 	return nil
 }
 
-// readHeaders never quotes the file in an error.
+// readHeaders reads a file of "Name: value" lines. Errors never quote its content, which may include credentials.
 func readHeaders(file string) (http.Header, error) {
 	header := http.Header{}
 	if file == "" {
@@ -118,12 +118,13 @@ func (s *sender) compress(m message) []byte {
 		s.zipper, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	}
 	s.zipper.Reset(&packed)
-	_, _ = s.zipper.Write(m) // a buffer takes everything
+	_, _ = s.zipper.Write(m) // writing to a bytes.Buffer cannot fail
 	_ = s.zipper.Close()
 	return packed.Bytes()
 }
 
-// post returns how many spans the receiver has rejected. It follows no redirect, which would take the credentials elsewhere.
+// post sends a compressed export request, and returns the number of spans that the receiver rejected. It does not follow redirects,
+// because they could send the credentials to another server.
 func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
@@ -146,7 +147,7 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 		return 0, fmt.Errorf("%w%s", err, portHint(request.URL))
 	}
 	defer func() { _ = response.Body.Close() }()
-	answer, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status says whether the spans have arrived
+	answer, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status alone decides about success
 	if response.StatusCode/100 != 2 {
 		return 0, &statusError{response.StatusCode, retryAfter(response.Header.Get("Retry-After"))}
 	}

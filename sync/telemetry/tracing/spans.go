@@ -17,7 +17,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// The values of SpanKind.
+// These are the values of OpenTelemetry's SpanKind.
 const (
 	internal = 1
 	server   = 2
@@ -26,6 +26,7 @@ const (
 
 const maxNameBytes = 512
 
+// span is an OpenTelemetry span. This file builds the spans from a record, which is the proxy's description of one traced request.
 type span struct {
 	trace, id, parent []byte
 	state, name       string
@@ -35,7 +36,7 @@ type span struct {
 	failed            bool
 }
 
-// attribute has a text, or else a number.
+// attribute is a span attribute. Its value is text, or number if text is empty.
 type attribute struct {
 	key, text string
 	number    int
@@ -57,16 +58,19 @@ func (a *attributes) number(key string, value int) {
 	}
 }
 
+// digits parses a decimal string and adds it as an integer.
 func (a *attributes) digits(key, value string) {
-	n, _ := strconv.Atoi(value) // 0 is left out
+	n, _ := strconv.Atoi(value) // an invalid value gives 0, which is not added
 	a.number(key, n)
 }
 
+// fail marks the span as failed, unless errorType is empty.
 func (s *span) fail(errorType string) {
 	s.failed = errorType != ""
 	s.attributes.text("error.type", errorType)
 }
 
+// newSpan returns a span with a random, non-zero ID. from and to are microseconds since the start of the request.
 func (r *record) span(name string, kind uint64, parent []byte, from, to int64) span {
 	s := span{
 		trace: r.trace, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
@@ -78,12 +82,13 @@ func (r *record) span(name string, kind uint64, parent []byte, from, to int64) s
 	return s
 }
 
-// spans returns that of the request, followed by a pick and a try for each peer. Names follow the semantic conventions for HTTP.
+// spans returns the span of the request, followed by two spans for each attempt to reach a backend: a "pick" span for the choice of
+// the endpoint, and a client span. Names follow OpenTelemetry's semantic conventions for HTTP.
 func (r *record) spans(m *model.Model, operationName string) []span {
 	request := r.requestSpan(m, operationName)
 	spans := []span{request}
 	tries := r.tries()
-	reason := "first"
+	reason := "first" // why the next attempt was made
 	last := 0
 	for i, t := range tries {
 		pick := r.span("pick", internal, request.id, t.picking, t.begin)
@@ -106,16 +111,17 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 		reason = cmp.Or(t.failure(), "redirect")
 		last = len(spans) - 1
 	}
-	// nginx writes the request once for all tries, so the backend's spans can belong to only one of them.
+	// nginx builds the backend request once, so all attempts send the same span ID in traceparent. The last attempt gets that ID, and
+	// thereby becomes the parent of the backend's spans.
 	if last > 0 {
 		spans[last].id = r.lastTry
 	} else if len(spans) == 1 {
-		spans[0].id = r.lastTry // an auth server may have seen it
+		spans[0].id = r.lastTry // there was no attempt, but an auth server may have received the ID
 	}
 	return spans
 }
 
-// method returns http.request.method, and the word for names of spans.
+// method returns the value of the attribute http.request.method, and the form of the method that is used in span names.
 func (r *record) method() (attribute, name string) {
 	switch r.Method {
 	case "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY":
@@ -162,7 +168,7 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	if r.Status >= 500 {
 		s.fail(strconv.Itoa(r.Status))
 	} else if r.Failure != "" && failure.Describe(failure.Reason(r.Failure)).Class == failure.Fault {
-		s.fail(r.Failure) // such as a response that has broken off after status 200
+		s.fail(r.Failure) // for example, a response that was cut off after status 200
 	}
 	return s
 }
@@ -190,6 +196,7 @@ func (r *record) trySpan(t try, parent []byte) span {
 
 var variable = regexp.MustCompile(`\$(\w+|\{\w+\})`)
 
+// expand fills in a span name template such as "$request_method $host". Unknown variables stay as written.
 func (r *record) expand(template, rule string, key traffic.RouteKey) string {
 	namespace, object, _ := strings.Cut(key.Object, "/")
 	values := map[string]string{
@@ -205,14 +212,16 @@ func (r *record) expand(template, rule string, key traffic.RouteKey) string {
 	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
 }
 
-// rule returns the path of the rule that served the request. The proxy keeps paths with the same source as one route, so the path
-// is looked up among those; "" if that is ambiguous, as between regular expressions.
+// rule returns the configured path that matched the request, such as "/api", for the attribute http.route. The record only has the
+// route's label, which all paths with the same object and backend share, so the request's path is matched against these again. The
+// result is "" if the match is ambiguous, for example between several regular expressions.
 func (r *record) rule(m *model.Model) string {
 	if m == nil || r.Route == "" {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
-	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} { // that of Ingresses, then those on listeners of Gateways
+	// Search the host of Ingresses first, and then the hosts with the same name on Gateway listeners.
+	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, first)
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {
@@ -227,7 +236,7 @@ func (r *record) rule(m *model.Model) string {
 }
 
 func (r *record) ruleOf(h *model.Host) string {
-	asked, _ := url.PathUnescape(r.Path) // "" if it was cut within an escape
+	asked, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
 	cleaned := path.Clean(asked) + "/"
 	var regexes []string
 	var label []byte

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/failure"
 )
 
-// These limits apply to each logPeriod. One broken route therefore cannot hide another, and a scanner's 404s cannot hide an outage.
+// In each logPeriod, the number of log lines is limited per route and failure reason, and per class of reasons. One broken route
+// therefore cannot hide another, and a scanner's 404s cannot hide an outage.
 const (
 	logPeriod              = 10 * time.Second
 	linesPerRouteAndReason = 3
@@ -22,10 +23,11 @@ type failureLog struct {
 	periodStart time.Time
 	byRoute     map[routeAndReason]int
 	byClass     map[failure.Class]int
-	leftOut     int
+	leftOut     int // failed requests of this period that were not logged
 }
 
-// write logs the samples of a report. Call it for empty reports too, so that it can end the period.
+// write logs the sample requests in one failure report from the proxy. Call it for empty reports too, so that it logs the number of
+// omitted requests when a period ends.
 func (l *failureLog) write(now time.Time, groups []failureGroup) {
 	if now.Sub(l.periodStart) >= logPeriod {
 		if l.leftOut > 0 {

@@ -10,31 +10,34 @@ import (
 )
 
 const (
-	// recentSteps is how long failures are remembered, so that a user who has just seen an error has time to ask about it.
+	// recentSteps is the number of 10-second steps for which failures are remembered. Five minutes give a user who has just seen an error
+	// the time to look it up.
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
-	// maxRemembered bounds each table of failureHistory. Routine failures may fill only half of the table of routes.
+	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only
+	// half of the routes map.
 	maxRemembered = 10_000
-	// listedFailures is the length of Traffic.Failures.
+	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
 )
 
-// failureGroup is one line of a worker's report. lua/headgate/telemetry/failure_report.lua writes it.
+// failureGroup counts the failed requests with the same route and reason. It is one line of an nginx worker's report, which
+// lua/headgate/telemetry/failure_report.lua writes.
 type failureGroup struct {
 	Second int64          `json:"second"`
 	Route  string         `json:"route"` // the label of the route
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
-	// Endpoints is the set of addresses at which the requests have failed. Only faults have it.
+	// Endpoints is the set of backend addresses at which the requests failed. It is set only for the class failure.Fault.
 	Endpoints map[string]bool `json:"endpoints"`
-	// Overflow marks the sum of the failures for which the worker had no room. Their routes are unknown.
+	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.
 	Overflow bool            `json:"overflow"`
 	Samples  []failureSample `json:"samples"`
 
 	class failure.Class
 }
 
-// failureSample describes one failed request. The client has chosen most of its texts.
+// failureSample describes one failed request. Most of its strings come from the client, and cannot be trusted.
 type failureSample struct {
 	Status    int    `json:"status"`
 	Method    string `json:"method"`
@@ -45,7 +48,7 @@ type failureSample struct {
 	Client    string `json:"client"`
 }
 
-// decodeFailures skips the lines that it cannot read.
+// decodeFailures parses a report with one JSON object per line. It skips malformed lines.
 func decodeFailures(report []byte) (groups []failureGroup) {
 	classes := map[failure.Reason]failure.Class{}
 	for line := range bytes.Lines(report) {
@@ -67,6 +70,7 @@ type routeAndReason struct {
 	reason failure.Reason
 }
 
+// failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer, indexed by step number.
 type failureCounts struct {
 	steps [recentSteps]struct{ number, count uint32 }
 	last  time.Time
@@ -85,6 +89,7 @@ type failureHistory struct {
 	unrouted map[string]time.Time
 }
 
+// addFailures removes expired entries from the history, and adds newly reported failures.
 func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,6 +128,7 @@ func (h *failureHistory) count(at time.Time, group failureGroup) {
 	step.count += group.Count
 }
 
+// rememberDetails records the endpoints that failed, and the host names that matched no route.
 func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
 	for address := range group.Endpoints {
 		if len(h.endpoints) < maxRemembered {
@@ -143,6 +149,8 @@ func (m *Meter) Failures() []failure.Summary {
 	return m.summarizeFailures(maxRemembered)
 }
 
+// summarizeFailures returns at most limit summaries. Recent counts the last five minutes, and Failed only the current window of 30 to
+// 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	last := stepOf(m.now)
 	for key, counted := range m.failures.routes {
@@ -195,11 +203,11 @@ func (m *Meter) WasUnrouted(host string) bool {
 	return found
 }
 
-// sharedFailures returns the failures that this host tells its group, and their size in the message.
+// sharedFailures returns the failures that this host sends to the other edge hosts of its group, and their size in JSON.
 func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
 	const maxBytes = 8 << 10
 	for _, s := range m.summarizeFailures(listedFailures) {
-		s.Explanation = "" // the receiver has these texts
+		s.Explanation = "" // the receiver derives both texts from the reason
 		s.Advice = ""
 		encoded, err := json.Marshal(s)
 		if err != nil || size+len(encoded) > maxBytes {
@@ -211,7 +219,7 @@ func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
 	return list, size
 }
 
-// addUpFailures merges the lists of several hosts. routes has the group's totals by label.
+// addUpFailures merges the failures of several hosts. routes holds the request totals of all hosts, by route label.
 func addUpFailures(shares []*share, routes map[string]*total) (list []failure.Summary) {
 	type key struct {
 		route  RouteKey

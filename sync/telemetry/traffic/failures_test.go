@@ -8,11 +8,14 @@ import (
 	"time"
 )
 
+// reportedFailures decodes a proxy report of count failed requests, with five samples. The report starts with a malformed line, which
+// must be skipped.
 func reportedFailures(at time.Time, route, reason string, count int) []failureGroup {
 	const line = `{"second":%d,"route":%q,"reason":%q,"endpoints":{"10.0.0.1:80":true},"count":%d,"samples":[{},{},{},{},{}]}`
 	return decodeFailures(fmt.Appendf(nil, "not JSON\n"+line+"\n", at.Unix(), route, reason, count))
 }
 
+// A failure counts as current for about half a minute, and as recent for five minutes.
 func TestFailuresAgeAndExpire(t *testing.T) {
 	var m Meter
 	start := time.Now()
@@ -33,6 +36,8 @@ func TestFailuresAgeAndExpire(t *testing.T) {
 	}
 }
 
+// A host without traffic of its own shows the summed failures of the other hosts. The real outage (no-endpoints) must rank above the
+// far more frequent no-route failures. The host "old" runs a release that cannot respond.
 func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 	var standby, first, second Meter
 	now := time.Now()
@@ -53,6 +58,8 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 	}
 }
 
+// A scanner causes 1000 failures on 100 host names, and then an outage causes 10 more. The outage must still be logged, and one line
+// must count the failures that were left out.
 func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
 	var out strings.Builder
 	l := failureLog{log: slog.New(slog.NewTextHandler(&out, nil))}

@@ -18,73 +18,75 @@ import (
 )
 
 const (
-	// askTimeout bounds what a host that hangs costs an answer.
+	// askTimeout is the longest that an unresponsive host can delay the result.
 	askTimeout = 1500 * time.Millisecond
-	// stepsPerAnswer leaves more than half of a message to the routes.
+	// stepsPerAnswer limits a response to half an hour of 10-second steps, which leaves more than half of the message for routes.
 	stepsPerAnswer = (hourSteps + 2) / 2
-	// spareRoutes are asked for beyond the top, because the hosts rank routes differently.
+	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
 )
 
 // ErrUnknownHost reports that no host of the group has the name.
 var ErrUnknownHost = errors.New("no such host")
 
-// GroupTraffic is the sum over several hosts.
+// GroupTraffic is the combined traffic of the edge hosts in a group.
 type GroupTraffic struct {
 	Traffic
-	// Only names the one host that was asked for; empty for the whole group.
+	// Only is the name of the host to which the figures are restricted. It is empty for the whole group.
 	Only string `json:"only,omitempty"`
-	// Hosts are all of the group, this one first.
+	// Hosts lists all hosts of the group, starting with this host.
 	Hosts []HostTraffic `json:"hosts"`
 }
 
-// HostTraffic is the part of one host.
+// HostTraffic is the current traffic of one host.
 type HostTraffic struct {
 	Name string  `json:"name"`
 	Now  Figures `json:"now"`
-	// Unavailable says why its current traffic is not counted.
+	// Unavailable says why the host's current traffic is missing from the totals.
 	Unavailable string `json:"unavailable,omitempty"`
 }
 
-// Group adds the figures of the other hosts to those of a Meter. It asks them only while somebody looks. Its methods may be called from any
-// goroutine.
+// Group combines the statistics of this host's Meter with the statistics of the other edge hosts. It contacts them only when Traffic
+// is called. It is safe for concurrent use.
 type Group struct {
 	Meter   *Meter
 	Host    string
 	Channel group.Channel
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	asked  time.Time
-	routes int // that were asked for
+	routes int // how many routes the last fetch requested
 	others map[string]*share
 }
 
-// share is what one host has counted.
+// share is a copy of one host's statistics: its last hour in 10-second steps, and the current counts of its top routes.
 type share struct {
 	shareHead
 	hour   [hourSteps + 2]step
-	newest uint32 // of the steps
+	newest uint32
 	routes map[string]counts
 }
 
+// shareQuestion asks another host for its statistics, with the given number of top routes.
 type shareQuestion struct {
 	Since  uint32 `json:"since"` // the number of the first step
 	Routes int    `json:"routes"`
 }
 
-// shareHead is followed by Steps steps, and the counts of each of Labels.
+// shareHead is the JSON part of the response. The binary body holds the steps (Steps is their number), followed by the counts of each
+// route in Labels. Window holds the host's counts for the most recent period, whose length is Seconds.
 type shareHead struct {
 	Unavailable string  `json:"unavailable,omitempty"`
 	Seconds     float64 `json:"seconds"`
 	Window      counts  `json:"window"`
 	Steps       int     `json:"steps"`
-	// Labels are those of the busiest and the failing routes.
+	// Labels identifies the busiest routes and the routes with the most errors.
 	Labels []string `json:"labels"`
 	// Failures is missing in the responses of release 0.4 and older.
 	Failures []failure.Summary `json:"failures,omitempty"`
 }
 
-// share lists the oldest steps first, and as many routes as fit.
+// share builds the response to another host's request. It includes the oldest requested steps first, and as many routes as fit.
 func (m *Meter) share(q shareQuestion) group.Message[shareHead] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -95,7 +97,7 @@ func (m *Meter) share(q shareQuestion) group.Message[shareHead] {
 	}
 	for number := max(q.Since, last-hourSteps); number <= last && a.Head.Steps < stepsPerAnswer; number++ {
 		if c, found := ring(m.hour[:]).find(number); found {
-			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, step{number, *c}) // its size is fixed
+			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, step{number, *c}) // cannot fail for a fixed-size type
 			a.Head.Steps++
 		}
 	}
@@ -107,19 +109,21 @@ func (m *Meter) share(q shareQuestion) group.Message[shareHead] {
 			if i >= len(r) || slices.Contains(a.Head.Labels, r[i].label) {
 				continue
 			}
+			// In JSON, a label also needs quotes, a comma, and escapes for up to four newlines.
 			if headBytes += len(r[i].label) + len(`"\n\n\n\n",`); len(a.Body)+headBytes > group.MaxBodyBytes {
 				return a
 			}
 			a.Head.Labels = append(a.Head.Labels, r[i].label)
-			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, ring(m.routes[r[i].label][:]).window(last)) // likewise
+			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, ring(m.routes[r[i].label][:]).window(last)) // cannot fail
 		}
 	}
 	return a
 }
 
-// update asks until it has the newest step.
+// update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
+// those steps were still incomplete at the last update.
 func (s *share) update(routes int, ask func(shareQuestion) (group.Message[shareHead], error)) {
-	for since := max(s.newest, windowSteps) - windowSteps; ; since = s.newest + 1 { // the last steps were still growing
+	for since := max(s.newest, windowSteps) - windowSteps; ; since = s.newest + 1 {
 		a, err := ask(shareQuestion{since, routes})
 		if err == nil {
 			err = s.take(a)
@@ -134,6 +138,7 @@ func (s *share) update(routes int, ask func(shareQuestion) (group.Message[shareH
 	}
 }
 
+// take decodes a response and stores its content.
 func (s *share) take(a group.Message[shareHead]) error {
 	steps := make([]step, min(max(0, a.Head.Steps), stepsPerAnswer))
 	routes := make([]counts, len(a.Head.Labels))
@@ -152,19 +157,21 @@ func (s *share) take(a group.Message[shareHead]) error {
 	return nil
 }
 
-// Handler answers the other hosts.
+// Handler serves this host's statistics to the other hosts.
 func (g *Group) Handler() http.Handler {
 	return group.Handler(func(_ context.Context, q group.Message[shareQuestion]) group.Message[shareHead] {
 		return g.Meter.share(q.Head)
 	})
 }
 
-// refresh keeps the hour of a host that is gone, so that the charts keep their past.
+// refresh fetches the statistics of the other hosts, unless the cached copies are recent and have enough routes. It keeps the history
+// of a host that has left the group, so that past values in the charts do not change.
 func (g *Group) refresh(ctx context.Context, routes int) {
 	if time.Since(g.asked) < readInterval && routes <= g.routes {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout) // other callers get the result, too
+	// not canceled with this caller, because the result is cached
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
 	defer cancel()
 	others := map[string]*share{}
 	for name, s := range g.others {
@@ -172,7 +179,7 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 			s.shareHead, s.routes, others[name] = shareHead{Unavailable: "it is not a member of the group"}, nil, s
 		}
 	}
-	// The hosts cannot be listed while the VIP process is down. The overview already reports that fault.
+	// The error means that the VIP process, which knows the group's members, is down. The status overview already reports that.
 	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*share, error) {
 		s := cmp.Or(others[host], new(share))
 		s.update(routes, func(q shareQuestion) (group.Message[shareHead], error) {
@@ -188,8 +195,8 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 	g.routes = routes
 }
 
-// Traffic returns the figures of the group, or of only one of its hosts, with at most top routes in each list. It is nil if no other host is
-// known. The error wraps ErrUnknownHost.
+// Traffic returns the figures of the whole group, or of one host if onlyHost is set. Each list has at most top routes. The result is
+// nil if no other host is known. An unknown onlyHost gives an error that wraps ErrUnknownHost.
 func (g *Group) Traffic(ctx context.Context, top int, only string) (*GroupTraffic, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -216,7 +223,8 @@ func (g *Group) Traffic(ctx context.Context, top int, only string) (*GroupTraffi
 	return t, nil
 }
 
-// total adds up counts whose windows differ in length.
+// total sums the counts of several hosts. It sums their request rates separately, because the hosts have measured over periods of
+// different length.
 type total struct {
 	counts
 	rate float64
@@ -229,7 +237,7 @@ func (t *total) add(c counts, seconds float64) {
 
 func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) / t.rate) }
 
-// addUp is unavailable only if all shares are.
+// addUp merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
 func addUp(shares []*share, top int) (t Traffic) {
 	sum := &Meter{now: time.Now()}
 	window := total{}

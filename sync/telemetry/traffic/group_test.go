@@ -15,7 +15,8 @@ import (
 	"headgate/group/gossip"
 )
 
-// otherHosts are of an older release where they are nil.
+// otherHosts is a fake channel to the other hosts of the group, by host name. A nil Meter stands for a host with an older release,
+// which does not support the request.
 type otherHosts map[string]*Meter
 
 func (o otherHosts) Members(context.Context) ([]string, error) {
@@ -34,6 +35,8 @@ func (o otherHosts) Ask(_ context.Context, host string, text []byte) ([]byte, er
 	return w.Body.Bytes(), nil
 }
 
+// For an hour, host a serves 100 requests per second for a.test. Host b serves 50 for a.test, and 50 for b.test, which all fail. The
+// arguments of encodeRecord are the second, the host name, and the numbers of requests and errors.
 func TestTheTrafficOfAGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var a, b Meter
@@ -59,6 +62,7 @@ func TestTheTrafficOfAGroup(t *testing.T) {
 			t.Errorf("an unknown host: %v", err)
 		}
 
+		// After host b has left, its traffic is missing from the current figures, but stays in the history.
 		delete(others, "b")
 		<-time.After(readInterval)
 		if all, _ = g.Traffic(t.Context(), 10, ""); !near(all.Now.Rate, 100) || *all.Hour.Rate[1] != 200 || len(all.Failing) > 0 {

@@ -12,11 +12,12 @@ import (
 )
 
 const (
+	// Requests are counted in steps of stepSeconds.
 	stepSeconds = 10
-	// windowSteps make the current figures: the running step and three before it.
+	// windowSteps is the length of the window from which the current figures are computed: the step in progress and the three before it.
 	windowSteps = 4
 	hourSteps   = 3600 / stepSeconds
-	// maxRoutes bounds the memory at about 50 MiB. Further routes count only for the host.
+	// maxRoutes limits the memory use to about 50 MiB. Requests for further routes count only toward the host's totals.
 	maxRoutes = 100_000
 )
 
@@ -26,9 +27,10 @@ type step struct {
 	Counts counts `json:"Counts"`
 }
 
-// ring holds the newest steps, each at its number modulo the length.
+// ring is a ring buffer of the newest steps. A step's index is its number modulo the length.
 type ring []step
 
+// at returns the counts of a step for writing. It resets the slot if that holds another step.
 func (r ring) at(number uint32) *counts {
 	s := &r[int(number)%len(r)]
 	if s.Number != number {
@@ -42,7 +44,7 @@ func (r ring) find(number uint32) (*counts, bool) {
 	return &s.Counts, s.Number == number && number != 0
 }
 
-// window adds up the steps of the window that ends with last.
+// window sums the steps of the window that ends with currentStep.
 func (r ring) window(last uint32) (sum counts) {
 	for back := range uint32(windowSteps) {
 		if c, found := r.find(last - back); found {
@@ -54,23 +56,24 @@ func (r ring) window(last uint32) (sum counts) {
 
 func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
 
-// Meter holds the figures. Its zero value is ready, and its methods may be called from any goroutine.
+// Meter holds the request statistics of this edge host: the totals of the last hour, and the current window for each route. The zero
+// value is ready to use. It is safe for concurrent use.
 type Meter struct {
 	mu     sync.RWMutex
 	hour   [hourSteps + 2]step
-	routes map[string]*[windowSteps]step // by label
-	now    time.Time                     // of the last reading
-	// seconds is the part of the window for which there are counts.
+	routes map[string]*[windowSteps]step // by route label; see AppendLabel
+	now    time.Time                     // when the proxy was last polled
+	// seconds is how much of the window has been measured. It is the divisor for rates.
 	seconds float64
-	began   time.Time
-	err     error
+	began   time.Time // when measuring began
+	err     error     // the error of the last poll
 
 	failures failureHistory
 }
 
-// advance moves the window, and forgets the routes that have left it.
+// advance moves the window to now, and deletes the routes that have no requests in it.
 func (m *Meter) advance(now time.Time) {
-	now = now.Round(0) // workers stamp their counts by the wall clock
+	now = now.Round(0) // strips the monotonic reading, because nginx's timestamps use the wall clock
 	last := stepOf(now)
 	if last != stepOf(m.now) {
 		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
@@ -78,7 +81,7 @@ func (m *Meter) advance(now time.Time) {
 		})
 	}
 	if len(m.routes) == 0 {
-		m.routes = map[string]*[windowSteps]step{} // a map never shrinks
+		m.routes = map[string]*[windowSteps]step{} // frees the old map's memory, since Go maps never shrink
 	}
 	if m.began.IsZero() || now.Before(m.began) {
 		m.began = now
@@ -86,13 +89,13 @@ func (m *Meter) advance(now time.Time) {
 	m.now = now
 }
 
-// Add takes what the proxy has reported at a time.
+// Add counts the requests in a report that was fetched from the proxy at the time now.
 func (m *Meter) Add(now time.Time, report []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
 	last := stepOf(now)
-	ring(m.hour[:]).at(last) // no requests are not the same as no reading
+	ring(m.hour[:]).at(last) // creates the step, so that it shows as zero and not as unmeasured
 	m.err = decode(report, func(second uint32, label []byte, c *counts) {
 		number := min(second/stepSeconds, last)
 		if last-number > hourSteps {
@@ -119,7 +122,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.seconds = max(1, min(m.now.Sub(first), m.now.Sub(m.began)).Seconds())
 }
 
-// miss notes that there is no report.
+// miss records that fetching a report from the proxy has failed.
 func (m *Meter) miss(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -128,7 +131,8 @@ func (m *Meter) miss(now time.Time, err error) {
 	m.err = err
 }
 
-// Route returns the current figures of the routes of a host that have a source. It does not allocate.
+// Route returns the combined current figures of a host name's routes with the given sources. A source is the Kubernetes object and the
+// Service port of a route. Route does not allocate.
 func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	var buffer [256]byte
 	m.mu.RLock()
@@ -145,7 +149,7 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	return sum.figures(m.seconds)
 }
 
-// Traffic is that of this host, unless it is part of a GroupTraffic.
+// Traffic holds the statistics of this host or, inside a GroupTraffic, of several hosts.
 type Traffic struct {
 	// Unavailable says why there are no new figures.
 	Unavailable string `json:"unavailable,omitempty"`
@@ -153,7 +157,7 @@ type Traffic struct {
 	WindowSeconds float64 `json:"windowSeconds"`
 	Now           Figures `json:"now"`
 	Hour          Series  `json:"hour"`
-	// Busiest are the routes with the most requests, Failing those with the most errors.
+	// Busiest lists the routes with the most requests. Failing lists the routes with the most errors.
 	Busiest []RouteFigures `json:"busiest"`
 	Failing []RouteFigures `json:"failing"`
 	// Failures says why requests have failed in the last five minutes. It has the 50 most important entries.
@@ -220,7 +224,7 @@ func (m *Meter) rank(top int) (busiest, failing ranking) {
 	return busiest, failing
 }
 
-// series ends with the last complete step.
+// series returns the time series of the last hour, up to the last complete step.
 func (m *Meter) series() Series {
 	first := stepOf(cmp.Or(m.now, time.Now())) - hourSteps
 	column := func() []*float64 { return make([]*float64, hourSteps) }
@@ -247,6 +251,7 @@ type ranked struct {
 	count uint32
 }
 
+// compare sorts higher counts first, and equal counts by label.
 func (a ranked) compare(b ranked) int {
 	if a.count != b.count {
 		return cmp.Compare(b.count, a.count)
@@ -254,7 +259,7 @@ func (a ranked) compare(b ranked) int {
 	return cmp.Compare(a.label, b.label)
 }
 
-// ranking keeps the routes with the highest counts above 0.
+// ranking keeps up to limit routes with the highest counts, in sorted order. It ignores routes with a count of 0.
 type ranking struct {
 	most int
 	best []ranked

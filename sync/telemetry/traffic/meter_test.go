@@ -19,15 +19,18 @@ var (
 
 func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-// record has requests of 10 to 25 ms, and errors of more than 10 s.
+// record encodes one record of the proxy's traffic report, with 1000 bytes sent. The successful requests took 10 to 25 ms, and the
+// errors took more than 10 s.
 func record(second int, host model.HostName, requests, errors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
 	words := [recordBytes / 4]uint32{uint32(after(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
-	words[7+2], words[7+Buckets-1] = requests-errors, errors
+	words[7+2], words[7+Buckets-1] = requests-errors, errors // the histogram starts at word 7
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
 }
 
+// Two routes get requests for 20 seconds. Then one poll of the proxy fails, and finally the requests leave the window of 40 seconds on
+// which the current figures are based.
 func TestFiguresFollowTheWindow(t *testing.T) {
 	var m Meter
 	for s := 1; s <= 20; s++ {
@@ -48,11 +51,13 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	m.Add(after(55), nil)
 	m.Add(after(60), nil)
 	all = m.Traffic(1)
+	// rate holds the last six 10-second steps. Step 1 had traffic, step 3 had the failed poll, and step 5 was measured as idle.
 	if rate := all.Hour.Rate[hourSteps-6:]; len(m.routes) > 0 || all.Now != (Figures{}) || *rate[1] != 110 || rate[3] != nil || *rate[5] != 0 {
 		t.Errorf("%d routes are kept; %+v", len(m.routes), all)
 	}
 }
 
+// The history has one rate per 10 seconds, so 100 requests show as 10, and 50 requests as 5.
 func TestTheHourSurvivesARestart(t *testing.T) {
 	var before, m Meter
 	before.Add(after(1), record(1, "a.test", 100, 0))
@@ -61,12 +66,14 @@ func TestTheHourSurvivesARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.load(file, after(100))
-	m.Add(after(100), record(15, "a.test", 50, 0)) // the proxy has kept it meanwhile
+	m.Add(after(100), record(15, "a.test", 50, 0)) // the proxy buffered this record while the daemon was down
 	if all := m.Traffic(1); *all.Hour.Rate[hourSteps-10] != 10 || *all.Hour.Rate[hourSteps-9] != 5 || len(all.Busiest) > 0 {
 		t.Errorf("%+v", all)
 	}
 }
 
+// The clock jumps back by two hours, and the next report ends in the middle of its second record. Only the complete record counts, and
+// the truncation is reported.
 func TestAClockThatIsSetBackAndACutReport(t *testing.T) {
 	var m Meter
 	m.Add(after(7200), record(7200, "a.test", 100, 0))
@@ -76,7 +83,7 @@ func TestAClockThatIsSetBackAndACutReport(t *testing.T) {
 	}
 }
 
-// BenchmarkFiftyThousandRoutes measures a report and a look while every route has requests.
+// BenchmarkFiftyThousandRoutes measures adding a report ("report") and reading the statistics ("look") while every route has requests.
 func BenchmarkFiftyThousandRoutes(b *testing.B) {
 	var m Meter
 	var report []byte

@@ -8,6 +8,7 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// Hosts exchange traffic statistics, also during a rolling upgrade. Messages recorded from release 0.4 must therefore still decode.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/traffic.txt"
 	samples.DecodeExchanges[group.Message[shareQuestion], group.Message[shareHead]](t, file)
@@ -24,6 +25,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 }
 
+// The history file that release 0.4 saved at shutdown must still load.
 func TestFileOfRelease04(t *testing.T) {
 	samples.Decode[[]step](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/run/admin/traffic.json"))
 }

@@ -6,15 +6,19 @@ import (
 	"math"
 )
 
-// unnamed labels the sum that a worker reports instead of single routes while its queue is nearly full.
+// unnamed is the label of a record that sums up all routes. An nginx worker sends it instead of one record per route while its report
+// queue is nearly full.
 const unnamed = "\x01"
 
-// recordBytes is the size of headgate_traffic in traffic.lua, which the label follows.
+// recordBytes is the size of the struct headgate_traffic in traffic.lua. It consists of 32-bit words: the Unix time, the length of the
+// route's label, the numbers of requests, client errors and server errors, the bytes received and sent (as floats), and the buckets of
+// the duration histogram. In a report, the label follows the struct.
 const recordBytes = 4 * (7 + Buckets)
 
 var errCut = errors.New("the proxy's report of its traffic ends within a record")
 
-// decode calls each for every record. The arguments are only valid during the call.
+// decode parses the proxy's binary traffic report, and calls visit for every record. The arguments of visit are valid only during that
+// call.
 func decode(report []byte, each func(second uint32, label []byte, c *counts)) error {
 	var c counts
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[4*i:]) }

@@ -12,18 +12,19 @@ import (
 
 const readInterval = 2 * time.Second
 
-// Config connects a Meter.
+// Config holds the dependencies of Meter.Run.
 type Config struct {
-	// Take fetches what the workers have reported since the last call. Its error becomes Traffic.Unavailable.
+	// FetchReport returns the request counts that the nginx workers have reported since the last call. Its error is shown as
+	// Traffic.Unavailable.
 	Take func(context.Context) ([]byte, error)
-	// TakeFailures fetches the workers' reports of failed requests. It may be nil.
+	// FetchFailures returns the workers' reports of failed requests. It may be nil.
 	TakeFailures func(context.Context) ([]byte, error)
-	// File carries the last hour over a restart.
+	// File stores the statistics of the last hour across a restart of the daemon.
 	File string
 	Log  *slog.Logger
 }
 
-// Run reads the proxy's reports until ctx ends.
+// Run polls the proxy for reports until ctx is canceled.
 func (m *Meter) Run(ctx context.Context, c Config) error {
 	m.load(c.File, time.Now())
 	log := failureLog{log: c.Log}
@@ -63,9 +64,9 @@ func (m *Meter) save(file string) error {
 	return statefile.Write(file, text, 0o640)
 }
 
-// load begins with an empty hour if the file is missing or damaged.
+// load restores the statistics that save wrote. If the file is missing or damaged, the Meter starts empty.
 func (m *Meter) load(file string, now time.Time) {
-	steps, _ := statefile.Load(file, statefile.JSON[[]step]) // statistics are not worth a warning
+	steps, _ := statefile.Load(file, statefile.JSON[[]step]) // lost statistics are not worth a warning
 	if steps == nil {
 		return
 	}
@@ -77,6 +78,7 @@ func (m *Meter) load(file string, now time.Time) {
 			*ring(m.hour[:]).at(s.Number) = s.Counts
 		}
 	}
+	// The restored steps cover the current window, so rates are computed over its full length.
 	m.seconds = windowSteps * stepSeconds
 	m.began = m.now.Add(-windowSteps * stepSeconds * time.Second)
 }

@@ -1,6 +1,6 @@
-// Package traffic keeps statistics of the requests that the proxy has answered: for the host over the last hour, and for each route over the
-// last half minute. Workers report only routes that had requests, so the cost depends neither on the number of routes nor on the readers.
-// daemon runs it.
+// Package traffic keeps statistics of the requests that the proxy has served: for the whole edge host over the last hour, and for each
+// route over the last half minute. It runs in the daemon. The nginx workers report only the routes that had requests, so the cost does
+// not depend on how many routes exist, or on how often the statistics are read.
 package traffic
 
 import (
@@ -10,10 +10,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// Buckets is the number of buckets of a histogram of durations.
+// Buckets is the number of buckets in the histogram of request durations.
 const Buckets = 12
 
-// bounds are the upper bounds of all buckets but the last, in milliseconds, as in metrics.lua.
+// bounds returns the upper bounds of all buckets but the last, in milliseconds. They must match metrics.lua.
 func bounds() [Buckets - 1]float64 {
 	return [...]float64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000}
 }
@@ -28,22 +28,22 @@ func Bucket(seconds float64) int {
 	return Buckets - 1
 }
 
-// Figures describe the requests that ended within some time.
+// Figures summarizes the requests that completed within a period.
 type Figures struct {
 	Requests uint64  `json:"requests"`
 	Rate     float64 `json:"rate"` // per second
-	// ErrorShare is that of statuses from 500, ClientErrorShare that of 400 to 499; both from 0 to 1.
+	// ErrorShare is the fraction (0 to 1) of requests with a status of 500 or above. ClientErrorShare is the fraction with a 4xx status.
 	ErrorShare       float64 `json:"errorShare"`
 	ClientErrorShare float64 `json:"clientErrorShare"`
-	// P50Ms and P99Ms are interpolated within buckets from 5 ms to 10 s; 0 without requests.
+	// P50Ms and P99Ms are duration percentiles, interpolated within histogram buckets from 5 ms to 10 s. They are 0 without requests.
 	P50Ms                  float64 `json:"p50Ms"`
 	P99Ms                  float64 `json:"p99Ms"`
 	ReceivedBytesPerSecond float64 `json:"receivedBytesPerSecond"`
 	SentBytesPerSecond     float64 `json:"sentBytesPerSecond"`
 }
 
-// RouteKey names what is counted together: the paths of one host and one object that lead to one port of a Service. Requests that
-// match no path have only Host, and those that match no host have nothing.
+// RouteKey identifies a route in the statistics. Paths are counted together if they have the same host name, Kubernetes object and
+// Service port. For requests that match no path, only Host is set. For requests that match no host, all fields are empty.
 type RouteKey struct {
 	Host    string `json:"host"`
 	Kind    string `json:"kind"`
@@ -58,7 +58,8 @@ type RouteFigures struct {
 	Figures
 }
 
-// ParseLabel reads the label by which metrics.lua counts a route.
+// ParseLabel parses the label under which metrics.lua counts a route, such as "a.test\nshop/web\nweb\n80". The fields are host,
+// object, Service, port and kind. The kind is omitted for an Ingress.
 func ParseLabel(label string) RouteKey {
 	var k RouteKey
 	for _, field := range []*string{&k.Host, &k.Object, &k.Service, &k.Port, &k.Kind} {
@@ -70,7 +71,7 @@ func ParseLabel(label string) RouteKey {
 	return k
 }
 
-// AppendLabel appends the label of a route. All listeners count together.
+// AppendLabel appends the label of a route; see ParseLabel. The label does not name the listener, so all listeners are counted together.
 func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 	b = append(append(b, host...), '\n')
 	if s.Name != "" {
@@ -84,7 +85,7 @@ func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 	return b
 }
 
-// counts are sums over at most a window, for which 32 bits are enough.
+// counts holds request counters, the duration histogram, and bytes transferred. It covers at most 40 seconds, so 32 bits are enough.
 type counts struct {
 	Requests     uint32          `json:"Requests"`
 	ClientErrors uint32          `json:"ClientErrors"`
@@ -118,7 +119,7 @@ func (c *counts) figures(seconds float64) Figures {
 	}
 }
 
-// quantile estimates as histogram_quantile of Prometheus does, so that both show the same.
+// quantile estimates a duration quantile in milliseconds. It uses the method of Prometheus's histogram_quantile, so that both agree.
 func (c *counts) quantile(q float64) float64 {
 	var rank, lower float64
 	for _, n := range &c.Durations {
@@ -138,4 +139,5 @@ func (c *counts) quantile(q float64) float64 {
 	return lower
 }
 
+// round rounds x to a multiple of 1/scale. For example, a scale of 10 keeps one decimal.
 func round(x, scale float64) float64 { return math.Round(x*scale) / scale }
