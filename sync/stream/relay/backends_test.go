@@ -29,7 +29,6 @@ func TestBackendsShareByWeight(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 
-	// A UDP session stays with its backend until that backend is removed. expect takes the text to send and the expected reply.
 	// A UDP session stays with its backend until that backend is removed.
 	first := l.dial(u)
 	l.expect(first, "1", "a1")
