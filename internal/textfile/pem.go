@@ -7,20 +7,22 @@ import (
 )
 
 var (
-	// joinedBlocks is what `cat a b` makes of a file without a last line end.
+	// joinedBlocks matches an END and a BEGIN marker on one line. `cat a.pem b.pem` produces that if a.pem lacks its final newline.
 	joinedBlocks = regexp.MustCompile(`-----[ \t\x{FEFF}]*-----BEGIN `)
-	boundary     = regexp.MustCompile(`--\s*(BEGIN|END) [A-Z]`)
+	// boundary matches a BEGIN or END line loosely, so that a damaged marker is noticed too.
+	boundary = regexp.MustCompile(`--\s*(BEGIN|END) [A-Z]`)
 )
 
-// Blocks returns all PEM blocks of a text, which may have none. Text between blocks is skipped, and so are lines that begin with '#'.
-// Unlike with pem.Decode, a damaged block is an error, an *Error.
+// Blocks returns all PEM blocks of a text. It skips text between blocks, and lines that begin with '#'.
+// pem.Decode would silently skip a damaged block, but Blocks returns an *Error.
 func Blocks(data []byte) ([]*pem.Block, error) {
 	text, err := Decode(data)
-	if text = bytes.TrimRight(text, "\x00"); bytes.IndexByte(text, 0) >= 0 { // some programs write the end of a C string
+	// Decode fails only because of NUL bytes. Tolerate them at the end, where some programs write the terminator of a C string.
+	if text = bytes.TrimRight(text, "\x00"); bytes.IndexByte(text, 0) >= 0 {
 		return nil, err
 	}
 	var blocks []*pem.Block
-	var open []byte // the lines of the block that began last
+	var open []byte // the lines of the current block; nil between blocks
 	buffer := make([]byte, 0, len(text)+1)
 	number, begin := 0, 0
 	for whole := range bytes.Lines(text) {
@@ -28,7 +30,8 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		if bytes.HasPrefix(bytes.TrimSpace(whole), []byte("#")) {
 			continue
 		}
-		if !bytes.Contains(whole, []byte("--")) { // the regexes would take a quarter of the time that a TLS Secret costs
+		// Fast path for lines without a marker. Running the regexes on them would take a quarter of the time to process a TLS Secret.
+		if !bytes.Contains(whole, []byte("--")) {
 			if open != nil {
 				open = append(append(open, bytes.TrimSpace(whole)...), '\n')
 			}
@@ -69,7 +72,7 @@ func damagedBlock(line int) error {
 	return &Error{line, "the PEM block is damaged: write it again, with base64 between a BEGIN line and an END line"}
 }
 
-// PEM returns the blocks of a text in the form that all libraries read.
+// PEM re-encodes the blocks of a text as standard PEM, without comments, indentation or byte order marks.
 func PEM(data []byte) ([]byte, error) {
 	blocks, err := Blocks(data)
 	var text []byte
@@ -81,7 +84,7 @@ func PEM(data []byte) ([]byte, error) {
 
 var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|(TRUSTED )?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)
 
-// Label names the type of a block for a message, after the words "a PEM block".
+// Label completes the phrase "a PEM block …" with the block's type. It does not quote an unknown type, which could be part of a secret.
 func Label(block *pem.Block) string {
 	if knownLabel.MatchString(block.Type) {
 		return `"` + block.Type + `"`

@@ -5,7 +5,7 @@ import (
 	"unicode"
 )
 
-// Printable replaces each control character, so that the text of others neither begins a line nor instructs a terminal.
+// Printable replaces each control character, so that untrusted text cannot inject line breaks or terminal escape sequences.
 func Printable(text string, replacement rune) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

@@ -12,7 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// harmlessYAML are the messages of the YAML libraries that are passed on, one in each line. They are constants there.
+// safeYAMLMessages lists the error messages of the YAML libraries that never quote the input, one per line.
+// They can be shown as they are, even if the input contains secrets.
 const harmlessYAML = `block sequence entries are not allowed in this context
 could not find expected ':'
 did not find expected ',' or ']'
@@ -43,21 +44,23 @@ var (
 	unknownAnchor = regexp.MustCompile(`^(?:unknown )?anchor '(.*)' `)
 	wrongTag      = regexp.MustCompile(`(?s)^cannot decode .* as a (!!\w+)$|^(!!binary) value`)
 	repeatedKey   = regexp.MustCompile(`^(?:mapping )?key (.*) already (?:set in map|defined)`)
-	// usualKey may be named. Any other key may be a piece of a value that lacks its quotes.
+	// wellKnownKey matches the keys that are safe to name in a message. Any other key could be part of an unquoted secret value.
 	usualKey = regexp.MustCompile(`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
 )
 
-// YAMLError rewords what a YAML library says about a text. The libraries quote values, so only known messages are passed on.
+// YAMLError converts an error of a YAML library into a line number and a message that reveals no values from text.
 func YAMLError(err error, text []byte) *Error {
 	prefix := yamlPrefix.FindStringSubmatch(err.Error())
 	message := err.Error()[len(prefix[0]):]
 	reason, offset := explainYAML(message, text)
 	line, err := strconv.Atoi(prefix[1])
 	switch {
-	case err != nil:
+	case err != nil: // the library gave no line number
 		line = lineAt(text, max(offset, 0))
 	case strings.HasPrefix(message, "did not find expected ") && line <= bytes.Count(bytes.TrimSpace(text), []byte("\n")):
-		line++ // the parser counts from zero and the scanner from one, but what is missing at the end is not beyond it
+		// These messages come from the library's parser, which counts lines from 0, whereas its scanner counts from 1.
+		// An error at the end of the text is not adjusted, so that it stays on the last line.
+		line++
 	}
 	return &Error{line, reason + invisibleCause(text, line)}
 }
@@ -67,7 +70,8 @@ var (
 	strangeBlank = regexp.MustCompile(`(^[ -]*|:)\x{A0}`)
 )
 
-// invisibleCause names what an editor does not show, in the line of a mistake or the one before.
+// whitespaceHint returns a hint if an invisible character may have caused the error: a tab in the indentation of the line, or a
+// non-breaking space in that line or the line before.
 func invisibleCause(text []byte, line int) string {
 	number := 0
 	for content := range bytes.Lines(text) {
@@ -83,7 +87,8 @@ func invisibleCause(text []byte, line int) string {
 	return ""
 }
 
-// explainYAML also returns the likely offset of the mistake, or -1, for the messages that have no line.
+// explainYAML returns a safe replacement for a library's message. Some messages have no line number, so it also returns the likely
+// byte offset of the mistake, or -1.
 func explainYAML(message string, text []byte) (reason string, offset int) {
 	if slices.Contains(strings.Split(harmlessYAML, "\n"), message) {
 		return message, -1
@@ -121,7 +126,7 @@ func explainRepeatedKey(quoted string) string {
 	return "a key is already set in this map: remove one"
 }
 
-// forbiddenCharacter finds the first one that YAML does not allow (YAML 1.2 section 5.1), or returns -1.
+// findForbiddenCharacter finds the first character that YAML does not allow (YAML 1.2 section 5.1). The offset is -1 if there is none.
 func forbiddenCharacter(text []byte) (reason string, offset int) {
 	for offset < len(text) {
 		r, size := utf8.DecodeRune(text[offset:])
@@ -138,10 +143,11 @@ func forbiddenCharacter(text []byte) (reason string, offset int) {
 	return "", -1
 }
 
-// jsonContext ends the messages of encoding/json, which begin with a character of the text.
+// jsonContext matches the safe end of a message of encoding/json. The start is dropped because it quotes the input, as in "invalid
+// character 'x' after object key".
 var jsonContext = regexp.MustCompile(` (looking for beginning of (value|object key string)|after (object key|object key:value pair|array element)|in (string literal|string escape code|numeric literal))$`)
 
-// JSONError rewords what encoding/json says about the syntax of a text. Its decoder began to read at start.
+// JSONError is like YAMLError for encoding/json. start is the offset in text at which the decoder began to read.
 func JSONError(err error, text []byte, start int) *Error {
 	var syntax *json.SyntaxError
 	switch {
@@ -153,7 +159,7 @@ func JSONError(err error, text []byte, start int) *Error {
 	return &Error{lineAt(text, start), "a value cannot be read"}
 }
 
-// ValueError rewords what a decoder of Kubernetes says about a value that has the right type and the wrong form.
+// ValueError returns a message for a value that a Kubernetes decoder has rejected, such as invalid base64, without quoting the value.
 func ValueError(err error) string {
 	switch message := err.Error(); {
 	case strings.Contains(message, "illegal base64 data"):

@@ -1,6 +1,6 @@
-// Package textfile reads text as people save it: in UTF-8 or UTF-16, with any line ends and with byte order marks. It also splits PEM
-// into blocks, rewords the errors of YAML and JSON parsers, and makes text printable. Any such text may hold a secret, so no error of
-// this package quotes it.
+// Package textfile reads text files from any editor: in UTF-8 or UTF-16, with any line endings, and with byte order marks (BOMs).
+// It also splits PEM into blocks, rewords the errors of YAML and JSON parsers, and replaces control characters.
+// The text may contain secrets, so the errors of this package never quote it.
 package textfile
 
 import (
@@ -23,15 +23,16 @@ type Error struct {
 
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Reason) }
 
-// Decode returns the text in UTF-8, with LF as line end and without byte order marks at the start of a line. The encoding may change
-// from one line to the next, as after `cat a b` or PowerShell's >>. Bytes of 8-bit encodings are passed on. With an error, which is
-// an *Error, the result is what could be decoded. It may share memory with data.
+// Decode converts text to UTF-8 with LF line endings, and removes BOMs at the start of lines. It detects the encoding per line,
+// because `cat a b` or PowerShell's >> can mix encodings. Bytes of 8-bit encodings such as Latin-1 are left unchanged.
+//
+// If the data is binary or damaged, Decode returns an *Error together with its best attempt. The result may share memory with data.
 func Decode(data []byte) ([]byte, error) {
 	if bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\r') < 0 && !bytes.Contains(data, []byte(BOM)) && utf8.Valid(data) {
 		return data, nil
 	}
 	text := make([]byte, 0, len(data))
-	var order binary.ByteOrder
+	var order binary.ByteOrder // nil unless the line is UTF-16
 	afterCR := false
 	for len(data) > 0 {
 		var line []byte
@@ -40,6 +41,7 @@ func Decode(data []byte) ([]byte, error) {
 		} else {
 			line, data = cutWideLine(data, order)
 		}
+		// In UTF-16, the LF of a CRLF arrives as a separate line. Skip it, because the CR has already become an LF.
 		if !afterCR || order == nil || line[0] != '\n' {
 			text = appendWithoutBOM(text, line)
 		}
@@ -53,9 +55,10 @@ func Decode(data []byte) ([]byte, error) {
 	return text, nil
 }
 
-// byteOrder returns the order of the UTF-16 line that data begins with, or nil for a line of bytes. last is that of the line before.
+// detectUTF16 returns the byte order if the first line of data is UTF-16, and otherwise nil.
+// If the bytes are inconclusive, it returns previous, the result for the line before.
 func byteOrder(data []byte, last binary.ByteOrder) binary.ByteOrder {
-	// Sixteen bytes of ASCII could also be eight Chinese characters, but no line of our formats begins with so many.
+	// Sixteen ASCII bytes could also be eight Chinese characters in UTF-16, but no line in the supported formats begins with that many.
 	const sample = 16
 	switch start := data[:min(len(data), sample)]; {
 	case bytes.HasPrefix(start, []byte{0xff, 0xfe}):
@@ -76,7 +79,7 @@ func byteOrder(data []byte, last binary.ByteOrder) binary.ByteOrder {
 
 func isASCII(c byte) bool { return c > 0 && c < utf8.RuneSelf }
 
-// cutLine cuts after the first CR or LF. It drops the LF of a CRLF, which could look like the start of UTF-16.
+// cutLine splits data after the first CR or LF. It drops the LF of a CRLF, which could be mistaken for the start of a UTF-16 line.
 func cutLine(data []byte) (line, rest []byte) {
 	end := bytes.IndexAny(data, "\r\n")
 	switch {
@@ -88,7 +91,8 @@ func cutLine(data []byte) (line, rest []byte) {
 	return data[:end+1], data[end+1:]
 }
 
-// cutWideLine is cutLine for UTF-16. What is not valid becomes NUL.
+// cutUTF16Line splits UTF-16 data after the first CR or LF, and converts the line to UTF-8.
+// Invalid input becomes a NUL byte, which Decode reports as an error.
 func cutWideLine(data []byte, order binary.ByteOrder) (line, rest []byte) {
 	for len(data) >= 2 {
 		r := rune(order.Uint16(data))
@@ -111,7 +115,7 @@ func cutWideLine(data []byte, order binary.ByteOrder) (line, rest []byte) {
 	return line, nil
 }
 
-// appendWithoutBOM also finds the mark of a file that a template has indented.
+// appendWithoutBOM appends line without a leading BOM. The BOM may follow indentation, if a template has included and indented a file.
 func appendWithoutBOM(text, line []byte) []byte {
 	rest := bytes.TrimLeft(line, " \t")
 	text = append(text, line[:len(line)-len(rest)]...)

@@ -17,7 +17,7 @@ func wide(order binary.AppendByteOrder, text string) string {
 	return string(out)
 }
 
-// saved returns a text in each form in which people save it.
+// allEncodings returns text in every combination of line ending, byte order mark, and UTF-8 or UTF-16.
 func saved(text string) []string {
 	var all []string
 	for _, end := range []string{"\n", "\r\n", "\r"} {
@@ -40,6 +40,7 @@ func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
 	}
 }
 
+// The inputs are UTF-16 with an odd length, UTF-16 with an unpaired surrogate, UTF-32, and binary zeros.
 func TestDecodeNamesWhatItCannotRead(t *testing.T) {
 	start := wide(binary.LittleEndian, BOM+"a\nb")
 	for data, line := range map[string]string{
@@ -54,6 +55,7 @@ func TestDecodeNamesWhatItCannotRead(t *testing.T) {
 	}
 }
 
+// pemBlock returns a PEM block with dummy content. For a single character, the block has four lines.
 func block(content string) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: bytes.Repeat([]byte(content), 60)}))
 }
@@ -61,9 +63,10 @@ func block(content string) string {
 func TestPEMKeepsEveryBlock(t *testing.T) {
 	leaf, issuer := block("l"), block("i")
 	texts := []string{
-		strings.TrimSpace(leaf) + issuer,
-		strings.TrimSpace(leaf) + BOM + issuer,
-		leaf + "  " + strings.ReplaceAll(issuer, "\n", "\n  "),
+		strings.TrimSpace(leaf) + issuer,                       // no newline between the blocks
+		strings.TrimSpace(leaf) + BOM + issuer,                 // the same, with a byte order mark
+		leaf + "  " + strings.ReplaceAll(issuer, "\n", "\n  "), // an indented block
+		// Latin-1 text, a block that is commented out, and a trailing NUL byte.
 		"subject=K\xf6ln\n" + leaf + "# " + strings.ReplaceAll(block("old"), "\n", "\n# ") + "\n" + issuer + "\x00",
 	}
 	for _, a := range saved(leaf) {
@@ -78,6 +81,7 @@ func TestPEMKeepsEveryBlock(t *testing.T) {
 	}
 }
 
+// Each damaged block begins on line 5. "hunter2" stands for a secret, which no message may reveal.
 func TestADamagedBlockIsAnError(t *testing.T) {
 	good := block("x")
 	for _, damaged := range []string{

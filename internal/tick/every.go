@@ -16,22 +16,22 @@ import (
 
 //nolint:gochecknoglobals // the whole process shares the timers
 var (
-	mu     sync.Mutex // guards timers and their calls, and is held while those run
+	mu     sync.Mutex // guards timers and their callbacks; held while the callbacks run
 	timers = map[time.Duration]*timer{}
 )
 
-// timer makes the calls of one period. They share a goroutine, because a second one would wake a second thread.
+// timer runs all callbacks that have the same period. They share one goroutine, because each further goroutine would wake another thread.
 type timer struct {
-	file  *os.File
+	file  *os.File      // the timerfd
 	calls []*func()     // the newest first
 	ended chan struct{} // closed when the goroutine has ended
 }
 
-// Every calls f at each multiple of the period until ctx ends. f runs in turn with that of other callers, and must not block. Calls that were
-// missed are not made up for. The error says that there is no timer.
+// Every calls f at each multiple of the period, and returns when ctx ends. f must not block, because it runs in sequence with the
+// callbacks of other callers. Missed ticks are skipped. Every fails only if it cannot create the timer.
 //
-// It is for periods well below a second, and uses a timer of the kernel (timerfd_create(2)). A Go timer fires up to 1 ms late, and the runtime's
-// monitor thread polls every 20 µs until it has.
+// It is meant for periods well below a second, and uses a kernel timer (timerfd_create(2)) to save CPU. A Go timer fires up to 1 ms
+// late, and the runtime's monitor thread polls every 20 µs during that delay.
 func Every(ctx context.Context, period time.Duration, f func()) error {
 	call := func() {
 		if ctx.Err() == nil {
@@ -51,12 +51,13 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 	}
 	mu.Unlock()
 	if last {
-		_ = t.file.Close() // it was only read
+		_ = t.file.Close() // makes the timer's goroutine return
 		<-t.ended
 	}
 	return nil
 }
 
+// subscribe adds a callback to the period's timer, and creates the timer if necessary. The pointer identifies the callback for removal.
 func join(period time.Duration, call *func()) (t *timer, err error) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -88,7 +89,7 @@ func newTimer(period time.Duration) (*timer, error) {
 	return t, nil
 }
 
-// run ends when the file is closed, which is the only way for a read to fail.
+// run calls the callbacks at each tick. It returns when the timerfd is closed, which is the only reason why a read can fail.
 func (t *timer) run(expirations rawio.Conn) {
 	defer close(t.ended)
 	for count := make([]byte, 8); ; {

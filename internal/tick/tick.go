@@ -1,10 +1,11 @@
-// Package tick makes the periodic work of a process fall on the same moments: the multiples of its period since the process started. Waking an
-// idle process costs more than most of that work, and work that is due together needs one wake-up.
+// Package tick aligns the periodic tasks of a process, to save CPU. Each task runs at the multiples of its period, counted from the
+// start of the process. For example, a 5 s task always coincides with a 1 s task, so both need only one wake-up.
+// That matters because waking an idle process costs more than most of these tasks.
 package tick
 
 import "time"
 
-var start = time.Now() //nolint:gochecknoglobals // the whole process shares these moments
+var start = time.Now() //nolint:gochecknoglobals // all tasks must count from the same time
 
 // Until returns the time until the next multiple of the period: more than 0, and at most the period. With the fake clock of testing/synctest it
 // is always the period, so that tests do not depend on when their process started.

@@ -1,4 +1,4 @@
-// Package units reads and writes sizes and times as the configuration and policies have them. It does no I/O.
+// Package units parses and formats sizes and durations, such as "32MiB" and "30s", for the configuration file and for policies.
 package units
 
 import (
@@ -14,13 +14,13 @@ type sizeUnit struct {
 	bytes  int64
 }
 
-// sizeUnits are tried in this order: "B" is the end of the others.
+// sizeUnits lists the units from largest to smallest. "B" must be last, because the other suffixes also end in "B".
 func sizeUnits() []sizeUnit {
 	return []sizeUnit{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}, {"B", 1}}
 }
 
-// ParseSize reads "512KiB", "32MiB", "2GiB", "100B" or "0". Only whole numbers and binary units are read, so that "1m" of nginx and "1M"
-// of Kubernetes, which differ, are not guessed at.
+// ParseSize parses "512KiB", "32MiB", "2GiB", "100B" or "0". It accepts only whole numbers with binary units.
+// Short forms would be ambiguous: "1m" is 1,048,576 bytes in nginx, but "1M" is 1,000,000 bytes in Kubernetes.
 func ParseSize(text string) (int64, error) {
 	if text == "0" {
 		return 0, nil
@@ -39,7 +39,7 @@ func ParseSize(text string) (int64, error) {
 	return 0, fmt.Errorf("%.80q is not a size: write a whole number and KiB, MiB or GiB, such as 32MiB", text)
 }
 
-// Size writes bytes in the largest unit that divides them.
+// FormatSize formats a size in the largest unit that gives a whole number.
 func Size(bytes int64) string {
 	for _, u := range sizeUnits() {
 		if bytes != 0 && bytes%u.bytes == 0 {
@@ -51,7 +51,7 @@ func Size(bytes int64) string {
 
 const day = 24 * time.Hour
 
-// ParseDuration reads "500ms", "1h30m" or a whole number of days, "7d". A sign is refused.
+// ParseDuration parses "500ms", "1h30m", or a whole number of days such as "7d". It rejects a leading + or -.
 func ParseDuration(text string) (time.Duration, error) {
 	if digits, inDays := strings.CutSuffix(text, "d"); inDays {
 		if days, err := strconv.ParseUint(digits, 10, 16); err == nil {
@@ -63,7 +63,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return 0, fmt.Errorf("%.80q is not a time: write a number and ms, s, m, h or d, such as 30s", text)
 }
 
-// Duration writes a time as people do: "24h", not "24h0m0s".
+// FormatDuration formats a duration in the largest unit that gives a whole number: "24h" instead of "24h0m0s".
 func Duration(d time.Duration) string {
 	for _, unit := range []struct {
 		length time.Duration

@@ -1,8 +1,8 @@
 // Package wakeup lets one goroutine notify the loop of another that it has work, without blocking.
 package wakeup
 
-// Send never blocks. With a channel that holds one value, any number of calls wake the receiver once, and none is lost.
-// A nil channel wakes nobody.
+// Send signals c without blocking. Give c a capacity of 1: a signal then stays pending until the receiver is ready, and further
+// signals merge with it. Send does nothing if c is nil.
 func Send(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
