@@ -21,24 +21,25 @@ import (
 
 const (
 	authorityYears = 20
-	// servingLife is that of the certificate which a host issues to itself. It issues the next one after half of it.
+	// servingLifetime is the lifetime of the TLS certificate that a host issues to itself. It is renewed after half of that time.
 	servingLife = 30 * 24 * time.Hour
 	// clockSkew is how far the clock of an API server may be behind.
 	clockSkew = 24 * time.Hour
 )
 
-// Keys are what all edge hosts and the registration have in common. They hold three generations, so that a rotation needs no order
-// and no waiting: hosts and API servers that are one rotation apart still accept each other.
+// Keys are the credentials of the admission webhook. All gateway hosts share them, and the webhook's registration in the cluster is
+// derived from them. There are three generations, so that a rotation needs no coordination: a host and an API server that are one
+// rotation apart still accept each other.
 type Keys struct {
-	// Address is the host:port at which the API server calls.
+	// Address is the host:port at which the API server calls the webhook.
 	Address  string     `json:"Address"`
 	Previous Generation `json:"Previous"`
 	Current  Generation `json:"Current"`
 	Next     Generation `json:"Next"`
 }
 
-// Generation is a CA and a secret path. The registration names the Current path and trusts all three CAs; hosts sign with the Current
-// CA and answer on all three paths.
+// Generation is a CA, which authenticates the hosts, and a secret URL path, which authenticates the API server. The registration uses
+// the Current path and trusts all three CAs. Hosts sign with the Current CA and accept all three paths.
 type Generation struct {
 	Certificate []byte `json:"Certificate"` // DER
 	Key         []byte `json:"Key"`         // DER
@@ -53,10 +54,10 @@ func (Generation) GoString() string { return "[redacted]" }
 
 var hostName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 
-// CheckAddress says why the API server could not call host:port.
+// CheckAddress returns an error unless address is a host:port that the API server could call.
 func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
-	number, _ := strconv.ParseUint(port, 10, 17) // 0 after an error
+	number, _ := strconv.ParseUint(port, 10, 17) // an invalid port yields 0 or a number above 65535
 	ip := net.ParseIP(host)
 	if err != nil || number == 0 || number > 65535 || ip.IsUnspecified() || ip == nil && !hostName.MatchString(host) {
 		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443", address)
@@ -64,7 +65,7 @@ func CheckAddress(address string) error {
 	return nil
 }
 
-// NewKeys makes the keys of a new registration.
+// NewKeys generates three fresh generations for a new registration.
 func NewKeys(address string, now time.Time) (*Keys, error) {
 	k := &Keys{Address: address}
 	for range k.generations() {
@@ -75,7 +76,7 @@ func NewKeys(address string, now time.Time) (*Keys, error) {
 	return k, nil
 }
 
-// ParseKeys reads what Keys.Secret has stored. Its errors quote nothing of it.
+// ParseKeys decodes and validates the JSON that Keys.Secret has stored. Its errors never quote a key or a path.
 func ParseKeys(text []byte) (*Keys, error) {
 	k := &Keys{}
 	if json.Unmarshal(text, k) != nil {
@@ -120,13 +121,13 @@ func (g Generation) authority() (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	return certificate, key, errors.Join(err, keyErr)
 }
 
-// Expiry is when the current CA ends.
+// Expiry returns when the current CA expires.
 func (k *Keys) Expiry() time.Time {
-	ca, _, _ := k.Current.authority() // it was made or parsed here
+	ca, _, _ := k.Current.authority() // cannot fail for keys from NewKeys or ParseKeys
 	return ca.NotAfter
 }
 
-// bundle is the caBundle of the registration.
+// caBundle returns the three CA certificates in PEM, for the registration.
 func (k *Keys) bundle() []byte {
 	var text []byte
 	for _, g := range k.generations() {
@@ -139,7 +140,7 @@ func (g Generation) certificatePEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: g.Certificate})
 }
 
-// admits reports whether a path is one of the secret ones.
+// isSecretPath reports, in constant time, whether path is the secret path of any generation.
 func (k *Keys) admits(path string) bool {
 	matches := 0
 	for _, g := range k.generations() {
@@ -175,7 +176,7 @@ func (k *Keys) issue(now time.Time) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{leaf}, PrivateKey: key}, nil
 }
 
-// Redact hides the paths in a message of the API server.
+// Redact hides the secret paths in a text, such as an error message from the API server.
 func (k *Keys) Redact(text string) string {
 	for _, g := range k.generations() {
 		text = strings.ReplaceAll(text, g.Path, "/[redacted]")

@@ -6,17 +6,17 @@ import (
 	"headgate/internal/metric"
 )
 
-// metrics holds the counts that the server updates while it handles requests.
+// metrics holds the counters of the admission webhook.
 type metrics struct {
 	reviews   map[outcome]*atomic.Uint64
 	duration  *metric.Buckets
-	strangers *atomic.Uint64
+	strangers *atomic.Uint64 // requests that did not use the webhook's secret URL path
 }
 
 func newMetrics() metrics {
 	return metrics{
 		reviews:   map[outcome]*atomic.Uint64{admitted: {}, warned: {}, refused: {}, unjudged: {}},
-		duration:  metric.NewBuckets(0.000625, 14),
+		duration:  metric.NewBuckets(0.000625, 14), // 14 doubling buckets, from 0.625 ms to about 5 s
 		strangers: new(atomic.Uint64),
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fragileSource makes every build panic while the cluster has a Service.
+// fragileSource wraps a part of the configuration builder, and simulates a bug in it: every build panics while the cluster has a Service.
 type fragileSource struct{ claim.Source }
 
 type fragileReader struct{ claim.Reader }
@@ -26,11 +26,13 @@ func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.
 	return r.Reader.Read(s, change)
 }
 
+// The admission webhook checks an object by building the gateway's configuration with it. If that build panics, the webhook must admit
+// the object with a warning. Once the cause is gone, it must reject invalid objects again.
 func TestPanicOfTheBuildAdmitsWithAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t, Config{})
 		h.world.Options.Sources[0] = fragileSource{h.world.Options.Sources[0]}
-		h.sees(nil)
+		h.sees(nil) // this test needs no Secret with keys
 		h.world.Spec("Service shop/web", "ports: [{port: 80}]")
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()

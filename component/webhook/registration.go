@@ -15,13 +15,14 @@ import (
 // SecretKey is the entry of the Secret that holds the Keys.
 const SecretKey = "keys.json"
 
-// timeoutSeconds is how long a write waits for a host that has gone silent.
+// timeoutSeconds is how long the API server waits for the admission webhook's response.
 const timeoutSeconds = 5
 
-// Secret holds the keys for the edge hosts. It has the type that they watch anyway, so they need no further permission. The pair that
-// this type demands is the current CA, which is valid for no host name.
+// Secret returns the Secret from which the gateway hosts read the webhook's keys. It has the TLS type, because the hosts already watch
+// such Secrets and need no further permission. That type requires a certificate and a key, so it gets the current CA, which is not
+// valid for any host name.
 func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
-	text, _ := json.Marshal(k) // strings and bytes
+	text, _ := json.Marshal(k) // cannot fail for this type
 	key := pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: k.Current.Key})
 	return &corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
@@ -31,8 +32,9 @@ func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
 	}
 }
 
-// Registration has the API server call the webhook for creates and updates in the namespaces, or in all if there are none. Deletes and
-// statuses are not among its rules, so that no failure policy can block them.
+// Registration returns the object that makes the API server call the webhook for creates and updates. It covers the given namespaces,
+// or all namespaces if the list is empty. Deletes and status updates are left out, so that an unreachable webhook can never block
+// them.
 func (k *Keys) Registration(name string, namespaces []string, policy admissionregistrationv1.FailurePolicyType) *admissionregistrationv1.ValidatingWebhookConfiguration {
 	hook := admissionregistrationv1.ValidatingWebhook{
 		Name:          "validate.headgate.io",
@@ -42,6 +44,7 @@ func (k *Keys) Registration(name string, namespaces []string, policy admissionre
 	}
 	for _, kindName := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(kindName)
+		// Consecutive kinds of the same API group share one rule.
 		if n := len(hook.Rules); n == 0 || hook.Rules[n-1].APIGroups[0] != kind.Group {
 			hook.Rules = append(hook.Rules, admissionregistrationv1.RuleWithOperations{
 				Operations: []admissionregistrationv1.OperationType{admissionregistrationv1.Create, admissionregistrationv1.Update},

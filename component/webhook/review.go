@@ -21,14 +21,15 @@ import (
 )
 
 const (
-	// reviewTimeout leaves time to answer before the API server gives up.
+	// reviewTimeout leaves time to respond before the API server gives up.
 	reviewTimeout = (timeoutSeconds - 1) * time.Second
-	// mostLines bounds the refusals and the warnings of one answer. The API server cuts each warning short once they exceed 4 KiB.
+	// maxLines limits the errors and the warnings in one response. The API server truncates warnings once their total exceeds 4 KiB.
 	mostLines = 10
 )
 
-// A dry run of an Ingress named ProbeName gets one of two warnings, whatever its class and namespace: `headgate webhook status` looks for them.
-// ProbeAnswer is followed by the address that was called, because an API server may still use the previous registration.
+// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
+// Ingress gets a warning with one of these two prefixes. ProbeResponse is followed by the address that was called, because an API
+// server may still use a previous registration.
 const (
 	ProbeName   = "headgate-webhook-probe"
 	ProbeAnswer = "headgate: the webhook answers at "
@@ -42,10 +43,11 @@ const (
 	admitted outcome = "admitted"
 	warned   outcome = "warned"
 	refused  outcome = "refused"
-	unjudged outcome = "unjudged"
+	unjudged outcome = "unjudged" // admitted because the check itself failed
 )
 
-// review never refuses what it cannot judge: the daemon copes with any object, and a webhook must not stop a cluster.
+// review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
+// because the daemon copes with invalid objects, whereas a broken webhook must not block the cluster.
 func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
 	answer := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
 	kind, concerned := s.concerns(r)
@@ -84,7 +86,8 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	return answer, admitted
 }
 
-// concerns repeats the rules of the registration, which somebody may have widened.
+// inScope reports whether the webhook should check the request. It repeats the registration's rules, because somebody may have widened
+// them.
 func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
@@ -98,6 +101,7 @@ func isProbe(r *admissionv1.AdmissionRequest) bool {
 
 func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && *r.DryRun }
 
+// decodeChange decodes the new object and, for an update, the old object.
 func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
 		versioned := kind
@@ -116,7 +120,7 @@ func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.
 	return c, err
 }
 
-// describe words each problem as its Event would.
+// describe turns the problems into messages, with the same wording as the Kubernetes Events for them.
 func describe(v admission.Verdict, kind, name string) (refusals, warnings []string) {
 	for _, unchecked := range v.Unchecked {
 		warnings = append(warnings, "headgate: "+unchecked)
@@ -135,7 +139,8 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 	return firstLines(refusals), firstLines(warnings)
 }
 
-// describeChecks lists the paths of an object that have a policy. The author learns no exceptions of another namespace.
+// describeChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
+// It hides which requests are exempt from another namespace's policy.
 func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	for _, path := range routecheck.CheckedPaths(v.Built, func(r *model.Route) bool {
 		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
@@ -157,7 +162,7 @@ func firstLines(lines []string) []string {
 	return append(lines[:mostLines], fmt.Sprintf("and %d more; headgate lint lists all", len(lines)-mostLines))
 }
 
-// oneLine is needed because the API server drops a warning that has control characters.
+// oneLine replaces control characters by spaces, because the API server drops a warning that contains any.
 func oneLine(text string) string {
 	return textfile.Printable(text, ' ')
 }

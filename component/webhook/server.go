@@ -1,6 +1,6 @@
-// Package webhook is the validating admission webhook: it serves the verdicts of gateway/admission to the API server, and makes the keys and
-// the registration that `headgate webhook` stores in the cluster. It writes nothing to the cluster, and never changes what is served.
-// Component connects the Server to the daemon.
+// Package webhook is headgate's validating admission webhook. The Server checks objects with gateway/admission before the API server
+// stores them. The package also generates the keys and the registration that `headgate webhook` installs. It writes nothing to the
+// cluster, and never changes the proxy's configuration. Component connects the Server to the daemon.
 package webhook
 
 import (
@@ -29,32 +29,32 @@ import (
 )
 
 const (
-	// maxBodyBytes holds the old and the new version of the largest object that an API server takes.
+	// maxBodyBytes is enough for the old and the new version of the largest object that an API server accepts.
 	maxBodyBytes = 7 << 20
-	// maxConnections keeps strangers from using up the daemon's descriptors.
+	// maxConnections keeps unauthenticated clients from using up the daemon's file descriptors.
 	maxConnections = 1024
 )
 
-// Config is what a Server works with. All functions may be called from any goroutine.
+// Config holds the settings and dependencies of a Server. Its functions may be called from any goroutine.
 type Config struct {
-	// Secret holds the Keys, and File is where they are kept over a restart.
+	// Secret names the Secret that holds the Keys. File is a local copy of them, for use after a restart.
 	Secret snapshot.Key
 	File   string
-	// ClientCA is a file of authorities, or "" if callers need no certificate.
+	// ClientCA is a PEM file with the CAs for client certificates, or "" if callers need no certificate.
 	ClientCA string
-	// Namespaces are those that the daemon reads; empty means all.
+	// Namespaces lists the namespaces that the daemon reads. An empty list means all.
 	Namespaces []string
-	// Objects gives the newest snapshot. It is only called after the first Pass.
+	// Objects returns the newest snapshot of the cluster. It is not called before the first call of Update.
 	Objects func() *snapshot.Snapshot
-	// Addresses are refused as upstreams.
+	// Addresses returns the IPs of this host and of the API servers, which routes must not use as backends.
 	Addresses func() (own, apiServers []netip.Addr)
-	// Proxy and Lookup are those of admission.Config.
+	// Proxy asks nginx whether it accepts a setting. Lookup reads a Secret or ConfigMap that is not watched.
 	Proxy  admission.Proxy
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 	Log    *slog.Logger
 }
 
-// Server answers the API server.
+// Server handles the API server's admission requests.
 type Server struct {
 	config    Config
 	keyring   keyring
@@ -63,7 +63,7 @@ type Server struct {
 	listening atomic.Bool
 }
 
-// New makes a Server; it starts nothing.
+// New creates a Server without starting it.
 func New(c Config) *Server {
 	s := &Server{config: c, metrics: newMetrics()}
 	s.keyring.config = &s.config
@@ -74,7 +74,7 @@ func New(c Config) *Server {
 	return s
 }
 
-// Passed tells the Server what the daemon serves now.
+// Update gives the Server the result of the latest pass of the daemon's reconcile loop.
 func (s *Server) Passed(p Pass) {
 	s.court.pass.Store(&p)
 	s.keyring.take(s.config.Objects())
@@ -86,7 +86,7 @@ func (s *Server) restoreKeys(context.Context) error {
 	return nil
 }
 
-// checkClientCA only reports a broken file. The handshake reads the file again, and fails closed.
+// checkClientCA reports a broken file in the status. It caches nothing: each handshake reads the file, and fails if it is broken.
 func (s *Server) checkClientCA(context.Context) error {
 	if _, err := s.clientCAs(); err != nil {
 		return fmt.Errorf("the webhook rejects all callers until its client CA can be read: %w", err)
@@ -94,7 +94,7 @@ func (s *Server) checkClientCA(context.Context) error {
 	return nil
 }
 
-// freeBind lets a host listen on a VIP that another one holds. The option of IPv4 also applies to IPv6.
+// freeBind lets a host listen on a virtual IP that another host currently has. The IPv4 socket option also applies to IPv6.
 func freeBind(_, _ string, c syscall.RawConn) error {
 	var err error
 	controlErr := c.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_IP, syscall.IP_FREEBIND, 1) })
@@ -128,7 +128,7 @@ func (s *Server) handshake(*tls.ClientHelloInfo) (*tls.Config, error) {
 	return c, nil
 }
 
-// clientCAs reads the file each time, so that it can be replaced without a restart. The result is nil if there is none.
+// clientCAs reads Config.ClientCA each time, so that the file can be replaced without a restart. It returns nil if no file is configured.
 func (s *Server) clientCAs() (*x509.CertPool, error) {
 	path := s.config.ClientCA
 	if path == "" {
@@ -145,7 +145,7 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// answer reads no body of a caller who does not know the path.
+// handleRequest serves one AdmissionReview. The URL path is a shared secret, and a caller without it gets 404 before the body is read.
 func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
 	started := time.Now()
 	if keys := s.keyring.current(); keys == nil || !keys.admits(r.URL.Path) || r.Method != http.MethodPost {
@@ -161,7 +161,8 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
 	}
 	response, result := s.review(r.Context(), r.Host, review.Request)
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // a caller that left needs no answer
+	// A write error only means that the caller has disconnected.
+	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
 	s.metrics.reviews[result].Add(1)
 	s.metrics.duration.Observe(time.Since(started).Seconds())
 }

@@ -31,7 +31,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// host is a Server whose cluster has the Secret of its keys.
+// host is the admission webhook of one gateway host, together with a fake cluster.
 type host struct {
 	*Server
 	world *composetest.World
@@ -50,6 +50,7 @@ func newHost(t *testing.T, c Config) *host {
 	return h
 }
 
+// syncWithSecret stores the Secret with the webhook's keys in the cluster, or deletes it for nil, and passes the cluster to the Server.
 func (h *host) sees(secret snapshot.Object) {
 	h.world.Put("Secret system/keys", secret)
 	h.Passed(Pass{Options: &h.world.Options, Result: h.world.Build(), Objects: h.world.Snapshot})
@@ -57,7 +58,8 @@ func (h *host) sees(secret snapshot.Object) {
 
 func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(snapshot.Key{})) }
 
-// accepts says why an API server with the registration of the keys would get no answer from the host at a time.
+// tryCall acts as an API server whose registration was made from k. It returns an error if, at the time now, that server would not
+// trust the host's certificate, or the host would not accept its secret URL path.
 func (h *host) accepts(k *Keys, now time.Time) error {
 	client := k.Registration("test", nil, "Ignore").Webhooks[0].ClientConfig
 	roots := x509.NewCertPool()
@@ -83,7 +85,7 @@ func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissio
 	return recorder.Code, review.Response
 }
 
-// request is about an Ingress that has one annotation.
+// ingressRequest returns an admission request for an Ingress in which the given ingress-nginx annotation has an invalid value.
 func request(operation admissionv1.Operation, annotation string) *admissionv1.AdmissionRequest {
 	r := &admissionv1.AdmissionRequest{
 		UID: "1", Operation: operation, Namespace: "shop", Name: "web", Kind: metav1.GroupVersionKind{Group: "networking.k8s.io", Version: "v1", Kind: "Ingress"},
@@ -113,6 +115,7 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 			}
 		}
 	}
+	// The host must renew its certificate in time, even if the clock jumps far ahead and back again.
 	for _, later := range []time.Duration{servingLife - time.Hour, servingLife + time.Hour, 100 * servingLife, 0} {
 		if err := h.accepts(&versions[3], now.Add(later)); err != nil {
 			t.Errorf("after %s: %v", later, err)
@@ -143,6 +146,8 @@ func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 	}
 }
 
+// Creating an invalid Ingress is refused. Each variation of that request must be admitted, because it is out of scope, adds no new
+// error, or cannot be checked.
 func TestWhatIsNeverRefused(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
@@ -157,8 +162,8 @@ func TestWhatIsNeverRefused(t *testing.T) {
 		"another namespace": func(r *admissionv1.AdmissionRequest) { r.Namespace = "blog" },
 		"another group":     func(r *admissionv1.AdmissionRequest) { r.Kind.Group = "example.com" },
 		"another kind":      func(r *admissionv1.AdmissionRequest) { r.Kind.Kind = "Pod" },
-		"the same mistake":  func(r *admissionv1.AdmissionRequest) { r.Operation, r.OldObject = admissionv1.Update, r.Object },
-		"an unreadable one": func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
+		"an old mistake":    func(r *admissionv1.AdmissionRequest) { r.Operation, r.OldObject = admissionv1.Update, r.Object },
+		"undecodable JSON":  func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
 	} {
 		r := request(admissionv1.Create, broken)
 		edit(r)
@@ -176,7 +181,8 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	}
 }
 
-// A registration from a machine without the hosts' configuration covers all namespaces, and is probed in default.
+// `headgate webhook status` sends a probe Ingress. On a machine without the hosts' configuration, it uses the namespace default, which
+// the hosts may not watch. The probe must get its response anyway.
 func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
@@ -188,6 +194,7 @@ func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	}
 }
 
+// A dry run shows which access checks would apply to each path. It must not reveal the exceptions of another namespace's policy.
 func TestADryRunListsTheChecks(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{})
@@ -201,8 +208,10 @@ func TestADryRunListsTheChecks(t *testing.T) {
 		dry            bool
 	}{{"platform/office, works", want, true}, {"platform/office, works", "", false}, {"", "", true}} {
 		r := request(admissionv1.Create, "")
-		r.DryRun, r.Object.Raw = &c.dry, fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}}, "spec": {"ingressClassName": "us",
-			"rules": [{"host": "shop.test", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}`, c.policies)
+		r.DryRun = &c.dry
+		r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}},
+			"spec": {"ingressClassName": "us", "rules": [{"host": "shop.test", "http": {"paths": [
+				{"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}`, c.policies)
 		if _, a := h.post(keys.Current.Path, r); !a.Allowed || strings.Join(a.Warnings, "\n") != c.want {
 			t.Errorf("%+v: %+v", c, a)
 		}
@@ -210,6 +219,7 @@ func TestADryRunListsTheChecks(t *testing.T) {
 }
 
 func TestClientCertificates(t *testing.T) {
+	// The second set of keys only provides self-signed certificates for the test's clients.
 	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
 	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})
 	h.sees(secretOf(keys))
