@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// serveAdmin mounts the handler on a unix socket.
+// serveAdmin serves the handler on a Unix socket until the test ends, and returns the path of the socket.
 func serveAdmin(t *testing.T, h http.Handler) string {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -25,6 +25,7 @@ func serveAdmin(t *testing.T, h http.Handler) string {
 	return socket
 }
 
+// The test calls the client functions behind `headgate gossip` on the admin socket of host a, which is in a group with host b.
 func TestTheCommandsTalkToTheProcess(t *testing.T) {
 	s := NewSecret()
 	a := start(t, host{name: "a", secret: s})
@@ -43,7 +44,8 @@ func TestTheCommandsTalkToTheProcess(t *testing.T) {
 	if err != nil || !r.Finished || len(r.Hosts) != 2 {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	b.cfg.Keyring = "/nowhere/keyring" // before the next exchange: nobody reads it now
+	// The next rotation must fail, because b cannot write its keyring file.
+	b.cfg.Keyring = "/nowhere/keyring" // no data race: b reads this field only during a rotation
 	r, err = AskToRotate(t.Context(), socket)
 	if !errors.Is(err, ErrRotation) || len(r.Hosts) != 1 || strings.Count(err.Error(), ErrRotation.Error()) != 1 {
 		t.Fatalf("%+v, %v", r, err)

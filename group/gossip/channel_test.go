@@ -17,6 +17,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
+// These tests cover the TLS channel, over which the hosts of a group send each other queries and key rotation requests.
+// They also cover the legacy protocol, which release 0.3 uses instead. Two hosts that support TLS must never fall back to it.
+
 func echo(_ Topic, question []byte) ([]byte, error) { return question, nil }
 
 func must(t *testing.T, err error) {
@@ -35,18 +38,18 @@ func echoPair(t *testing.T) (a, b *running) {
 	return a, b
 }
 
-// The metadata of a member of release 0.3, and of a current one.
+// Members publish metadata by gossip. legacyMeta is from release 0.3, and currentMeta also advertises the TLS channel.
 const (
 	legacyMeta  = "\x01instancevip=7947 policies"
 	currentMeta = legacyMeta + supportsTLS
 )
 
-// learn tells a host about a member, as memberlist does.
+// setMember tells the host the address and metadata of a member, as memberlist would.
 func (r *running) learn(name string, at netip.AddrPort, meta string) {
 	(&delegate{r.Gossip}).NotifyUpdate(&memberlist.Node{Name: name, Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: []byte(meta)})
 }
 
-// mockPort serves a loopback port, one connection at a time.
+// startMockServer listens on a loopback port, and passes one connection at a time to serve.
 func mockPort(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -64,7 +67,8 @@ func mockPort(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 	return listener.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// legacyPort is a port that knows only the legacy protocol. received lists the operations that reached it, decrypted with the secret.
+// startLegacyServer starts a mock server that speaks only the legacy protocol. respond builds each response from the server's random
+// bytes and the request. received lists the operations requested so far, which the server decrypts with secret.
 func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) envelope) (at netip.AddrPort, received func() []operation) {
 	var mu sync.Mutex
 	var operations []operation
@@ -90,7 +94,8 @@ func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) enve
 	}
 }
 
-// The key exchange is what keeps a recording secret when the gossip key leaks later.
+// The test sends 20 queries before a key rotation and 20 after it. Connections must be reused, but not across the rotation.
+// Each connection needs a full key exchange, which keeps recorded traffic confidential if the gossip key leaks later.
 func TestQueriesUseOneConnectionWithAKeyExchangeForEachKey(t *testing.T) {
 	a, b := echoPair(t)
 	a.join(t.Context(), b.Address())
@@ -149,7 +154,8 @@ func TestAnOpenConnectionEndsWithItsKey(t *testing.T) {
 	}
 }
 
-// Names and key IDs are public, so they must not be enough for either side.
+// Group names and key IDs are public. Host c presents the correct values but has another secret. It must receive no data, first as a
+// client of b, then as a server that a queries.
 func TestTheRightNamesWithAnotherKeyGetNoData(t *testing.T) {
 	a, b := echoPair(t)
 	config, err := channelConfig(NewSecret(), greeting{Cluster: "test", Host: "c", KeyID: a.Secrets()[0].ID()})
@@ -197,6 +203,8 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	}
 }
 
+// Both hosts support TLS, but a has outdated metadata that lists b as a legacy member. Host a may send a hello in the legacy protocol,
+// but no query and no key.
 func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	a, b := echoPair(t)
 	a.learn("b", b.Address(), legacyMeta)
@@ -207,7 +215,7 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 
-	// This port stands between the hosts, hides b's marker, and claims that b has accepted the request.
+	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request.
 	at, received := legacyPort(t, caller.Secret, func(random []byte, e envelope) envelope {
 		response := b.replyLegacy("a", append([]byte(tlsMarker), random[len(tlsMarker):]...), e)
 		response.Greeting.Verdict = welcome
@@ -221,6 +229,8 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	}
 }
 
+// Before the first legacy query, a hello verifies the member. Here the member responds to the hello and to one query, and then fails.
+// After the failed second query, the remaining two attempts must get no further than a new hello.
 func TestALegacyMemberMustAnswerAHelloAgainAfterAFailure(t *testing.T) {
 	a, b := echoPair(t)
 	responses := 0

@@ -26,7 +26,7 @@ import (
 
 const waitTimeout = 2 * time.Minute
 
-// journal is a log that a test can read.
+// logBuffer collects log output, and is safe for concurrent use.
 type journal struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -44,6 +44,7 @@ func (j *journal) String() string {
 	return j.text.String()
 }
 
+// testHost is a running Gossip instance, which represents one host of a group. It uses real sockets on the loopback interface.
 type running struct {
 	*Gossip
 	stop func()
@@ -53,9 +54,10 @@ type running struct {
 type host struct {
 	name   string
 	secret Secret
-	change func(*Config)
+	change func(*Config) // optional; modifies the default configuration
 }
 
+// startHost starts a host that tries to join the given peers. The host stops when the test ends.
 func start(t *testing.T, h host, peers ...*running) *running {
 	t.Helper()
 	log := &journal{}
@@ -86,6 +88,7 @@ func start(t *testing.T, h host, peers ...*running) *running {
 	return &running{Gossip: g, stop: stop, log: log}
 }
 
+// memberNames returns the names of the members that the host knows, for example "a b c".
 func (r *running) names() string {
 	var names []string
 	for _, m := range r.Members() {
@@ -94,10 +97,12 @@ func (r *running) names() string {
 	return strings.Join(names, " ")
 }
 
+// hasCondition reports whether the host's status lists a condition (a problem with a peer) of kind k whose message contains text.
 func (r *running) has(k Kind, text string) bool {
 	return slices.ContainsFunc(r.Status().Conditions, func(c Condition) bool { return c.Kind == k && strings.Contains(c.Message, text) })
 }
 
+// waitForMembers waits until each of the hosts knows exactly the members in names, for example "a b".
 func together(t *testing.T, names string, hosts ...*running) {
 	t.Helper()
 	netns.Eventually(t, waitTimeout, "members "+names, func() bool {
@@ -118,7 +123,7 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 			if err := b.SetMeta(meta); err != nil {
 				t.Fatal(err)
 			}
-			copy(meta, "changed later")
+			copy(meta, "changed later") // SetMeta must have made its own copy
 			want := bytes.Repeat([]byte{0xfe}, MaxMeta)
 			netns.Eventually(t, waitTimeout, "c knows the metadata of b", func() bool { return bytes.Equal(c.Members()[1].Meta, want) })
 			if err := b.SetMeta(make([]byte, MaxMeta+1)); err == nil || MaxMeta+metaHead >= 200 {
@@ -130,7 +135,7 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 	}
 }
 
-// The peer list is tried for ever: a host that comes later, or again under another address, is joined.
+// A host retries its configured peers forever. It therefore joins a peer that starts late, and joins it again after a restart.
 func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 	s := NewSecret()
 	later := reserve(t)
@@ -139,7 +144,7 @@ func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 		c.Lookup = lookup(t, later.Addr())
 		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), later.Port())
 	}})
-	netns.Eventually(t, waitTimeout, "the absence is told", func() bool { return a.has(Unreachable, "connection refused") })
+	netns.Eventually(t, waitTimeout, "a reports the absent peer", func() bool { return a.has(Unreachable, "connection refused") })
 	at := func(c *Config) { c.Bind = later }
 	b := start(t, host{"b", s, at})
 	together(t, "a b", a, b)
@@ -153,7 +158,8 @@ func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 	}
 }
 
-// A connection attempt can take seconds to fail, and the peer may join by itself meanwhile. Nothing would try that peer again.
+// A connection attempt can take seconds to fail, and the peer may join by itself in that time. The failure must not be recorded then:
+// members are not retried, so no later attempt would clear the condition.
 func TestAnAttemptThatFailsAfterThePeerJoinedLeavesNoFault(t *testing.T) {
 	at := reserve(t)
 	a := start(t, host{name: "a", secret: NewSecret()})
@@ -164,8 +170,9 @@ func TestAnAttemptThatFailsAfterThePeerJoinedLeavesNoFault(t *testing.T) {
 	}
 }
 
-// reserve gives an address at which a host may come and go. Until the test ends its port is held at another address of loopback,
-// so the kernel gives it to no socket that listens everywhere, and to no other call. Nobody else binds to this address.
+// reserveAddress returns an address on 127.0.0.3 that stays free while a test stops and restarts a host there.
+// It keeps the same port bound on 127.0.0.4 until the test ends. The kernel therefore gives the port neither to a wildcard listener
+// nor to another call of this function. No other code binds to 127.0.0.3.
 func reserve(t *testing.T) netip.AddrPort {
 	t.Helper()
 	for {
@@ -185,6 +192,7 @@ func reserve(t *testing.T) netip.AddrPort {
 	}
 }
 
+// fakeResolver returns a DNS lookup function that resolves "edge.test" to ips, and fails for all other names.
 func lookup(t *testing.T, ips ...netip.Addr) func(context.Context, string) ([]netip.Addr, error) {
 	return func(_ context.Context, name string) ([]netip.Addr, error) {
 		if name != "edge.test" {
@@ -196,7 +204,7 @@ func lookup(t *testing.T, ips ...netip.Addr) func(context.Context, string) ([]ne
 
 func TestANameThatCannotBeLookedUpIsTold(t *testing.T) {
 	a := start(t, host{"a", NewSecret(), func(c *Config) { c.Peers = []string{"gone.test"}; c.Lookup = lookup(t) }})
-	netns.Eventually(t, waitTimeout, "told", func() bool { return a.has(Unresolved, "no such name") })
+	netns.Eventually(t, waitTimeout, "a reports the failed lookup", func() bool { return a.has(Unresolved, "no such name") })
 }
 
 func TestAPortThatIsTakenIsNamed(t *testing.T) {
@@ -250,11 +258,12 @@ func TestConfigurationsThatAreRefused(t *testing.T) {
 func TestAWildcardTellsTheAddressThatLeadsToThePeer(t *testing.T) {
 	a := start(t, host{"a", NewSecret(), func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0"); c.Peers = []string{"127.0.0.9:1"} }})
 	if got := a.Address().Addr().String(); got != "127.0.0.1" {
-		t.Errorf("tells %s, want 127.0.0.1", got)
+		t.Errorf("advertises %s, want 127.0.0.1", got)
 	}
 }
 
-// A wrong key and another cluster are told on both sides, with the address and the name of the other, once.
+// Host b tries to join a with the wrong key or the wrong group name. Both hosts must report the problem and name the other host.
+// Repeated attempts are counted, but logged only once.
 func TestStrangersAreToldOnBothSides(t *testing.T) {
 	s := NewSecret()
 	for _, c := range []struct {
@@ -270,9 +279,9 @@ func TestStrangersAreToldOnBothSides(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			a := start(t, host{name: "a", secret: s})
 			b := start(t, c.other, a)
-			netns.Eventually(t, waitTimeout, "told here", func() bool { return a.has(c.kind, c.here) })
-			netns.Eventually(t, waitTimeout, "told there", func() bool { return b.has(c.kind, c.there) })
-			netns.Eventually(t, waitTimeout, "counted again and again", func() bool { return b.Status().Counts[c.kind] > 3 })
+			netns.Eventually(t, waitTimeout, "a reports the mismatch", func() bool { return a.has(c.kind, c.here) })
+			netns.Eventually(t, waitTimeout, "b reports the mismatch", func() bool { return b.has(c.kind, c.there) })
+			netns.Eventually(t, waitTimeout, "retries are counted", func() bool { return b.Status().Counts[c.kind] > 3 })
 			if a.names() != "a" || b.names() != "b" {
 				t.Errorf("members %s and %s", a.names(), b.names())
 			}
@@ -285,7 +294,8 @@ func TestStrangersAreToldOnBothSides(t *testing.T) {
 	}
 }
 
-// memberlist itself sees the same: packets of a host that skipped the hello.
+// A host normally sends a hello request before it joins, which reveals a wrong key or group. These senders skip the hello and use
+// memberlist's protocol directly, over TCP and then UDP. Host a must still report them.
 func TestPacketsOfStrangersAreTold(t *testing.T) {
 	s := NewSecret()
 	a := start(t, host{name: "a", secret: s})
@@ -301,7 +311,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 		if _, err := b.list.Join([]string{a.Address().String()}); err == nil {
 			t.Fatal("joined")
 		}
-		netns.Eventually(t, waitTimeout, "the stream is told", func() bool { return a.has(c.kind, c.text) })
+		netns.Eventually(t, waitTimeout, "the stream is reported", func() bool { return a.has(c.kind, c.text) })
 		before := a.Status().Counts[c.kind]
 		conn, err := net.Dial("udp", a.Address().String())
 		if err != nil {
@@ -322,9 +332,11 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, waitTimeout, "a foreign protocol is told", func() bool { return a.has(OtherCluster, "not headgate") })
+	netns.Eventually(t, waitTimeout, "a foreign protocol is reported", func() bool { return a.has(OtherCluster, "not headgate") })
 }
 
+// A second host named "a" joins the group. The newcomer must refuse to serve, and the original host must keep its membership.
+// Once both have stopped, another host can take the name.
 func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
 	for name, direct := range map[string]bool{"asked directly": true, "heard through another host": false} {
 		t.Run(name, func(t *testing.T) {
@@ -332,7 +344,7 @@ func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
 			a := start(t, host{name: "a", secret: s})
 			b := start(t, host{name: "b", secret: s}, a)
 			together(t, "a b", a, b)
-			a.begun = a.begun.Add(-time.Hour) // before the newcomer exists: nobody else reads it yet
+			a.begun = a.begun.Add(-time.Hour) // make a clearly older; no other goroutine reads the field yet
 			through := a
 			if !direct {
 				through = b
@@ -341,17 +353,17 @@ func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
 			netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool {
 				return strings.Contains(c.Clash(), "is older: this host does not serve")
 			})
-			netns.Eventually(t, waitTimeout, "the old one says so", func() bool { return a.has(NameClash, "is younger") })
+			netns.Eventually(t, waitTimeout, "the original host reports the clash", func() bool { return a.has(NameClash, "is younger") })
 			if a.Clash() != "" {
-				t.Errorf("the old one refuses: %s", a.Clash())
+				t.Errorf("the original host refuses to serve: %s", a.Clash())
 			}
 			if got := b.Members(); len(got) != 2 || got[0].Address != a.Address() {
 				t.Errorf("b knows %+v, want the old a", got)
 			}
-			netns.Eventually(t, waitTimeout, "the newcomer logs whose name it has", func() bool {
+			netns.Eventually(t, waitTimeout, "the newcomer logs the address of the original host", func() bool {
 				return strings.Contains(c.log.String(), a.Address().String())
 			})
-			c.stop() // it must not take the name of the old one away by leaving
+			c.stop() // this must not announce that the original "a" has left
 			if got := b.names(); got != "a b" {
 				t.Errorf("after the newcomer has stopped b knows %s", got)
 			}
@@ -370,13 +382,13 @@ func TestAClashEndsWithTheRival(t *testing.T) {
 	c := start(t, host{name: "a", secret: s}, a)
 	netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool { return c.Clash() != "" })
 	a.stop()
-	netns.Eventually(t, waitTimeout, "and serves when the other one is gone", func() bool { return c.Clash() == "" })
+	netns.Eventually(t, waitTimeout, "the newcomer serves", func() bool { return c.Clash() == "" })
 }
 
 func TestKeysRotateWithoutAGap(t *testing.T) {
 	s := NewSecret()
 	var mu sync.Mutex
-	told := map[string][]string{}
+	told := map[string][]string{} // by host name: the key IDs of each OnKeys call
 	hear := func(name string) func(*Config) {
 		return func(c *Config) {
 			c.OnKeys = func(keys []Secret) {
@@ -398,6 +410,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		if got := h.Status(); len(got.Keys) != 1 || got.Keys[0] != r.New || len(got.Retired) != 1 || got.Retired[0].ID != r.Old {
 			t.Errorf("%s: keys %v, retired %v", h.cfg.Host, got.Keys, got.Retired)
 		}
+		// The key in use comes first. The new key is accepted, then used, and finally the old key is retired.
 		want := []string{r.Old, r.Old + "," + r.New, r.New + "," + r.Old, r.New}
 		mu.Lock()
 		if got := told[h.cfg.Host]; !slices.Equal(got, want) {
@@ -406,7 +419,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		mu.Unlock()
 		for _, text := range []string{s.Reveal(), h.Secrets()[0].Reveal()} {
 			if strings.Contains(h.log.String(), text) {
-				t.Error("a secret stands in the log")
+				t.Error("a secret appears in the log")
 			}
 		}
 	}
@@ -420,7 +433,8 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	}
 }
 
-// A host that was away is let in while both keys are valid, gets the new one, and is told clearly when it comes too late.
+// Host c is down during a key rotation. It returns while both keys are valid, so it can join and receives the new key.
+// Host "late" arrives after the old key was retired, so it is rejected with an explanation.
 func TestAHostThatWasAwayDuringARotation(t *testing.T) {
 	s := NewSecret()
 	folder := t.TempDir()
@@ -452,17 +466,17 @@ func TestAHostThatWasAwayDuringARotation(t *testing.T) {
 	c.stop()
 	together(t, "a b", a, b)
 
-	late := start(t, host{name: "late", secret: s}) // was away all the time
+	late := start(t, host{name: "late", secret: s}) // has no peers, so it never receives the new key
 	f, err := a.FinishRotation(t.Context())
 	if err != nil || !f.Finished {
 		t.Fatalf("%+v, %v", f, err)
 	}
 	late.stop()
 	late = start(t, host{name: "late", secret: s}, a)
-	netns.Eventually(t, waitTimeout, "the late host is told", func() bool {
+	netns.Eventually(t, waitTimeout, "the late host reports its retired key", func() bool {
 		return late.has(RetiredKey, `host "a" says that our key `+s.ID()+" was retired at ")
 	})
-	netns.Eventually(t, waitTimeout, "and so is the one that it came to", func() bool {
+	netns.Eventually(t, waitTimeout, "a reports the retired key", func() bool {
 		return a.has(RetiredKey, `host "late" comes with the key `+s.ID())
 	})
 	if late.names() != "late" {
@@ -472,7 +486,8 @@ func TestAHostThatWasAwayDuringARotation(t *testing.T) {
 	together(t, "a b c", a, b, c)
 }
 
-// A host whose secret file was replaced by hand brings the new secret to those that still have the old one.
+// The operator replaces the secret file of host a and restarts it. Host b, which still has the old secret, must fetch the new secret
+// from a.
 func TestASecretThatIsReplacedByHandOnOneHostAfterTheOther(t *testing.T) {
 	old, fresh := NewSecret(), NewSecret()
 	folder := t.TempDir()
@@ -488,7 +503,7 @@ func TestASecretThatIsReplacedByHandOnOneHostAfterTheOther(t *testing.T) {
 		c.Bind = netip.AddrPortFrom(c.Bind.Addr(), a.Address().Port())
 	}})
 	together(t, "a b", a, b)
-	netns.Eventually(t, waitTimeout, "b has fetched it", func() bool { return b.Status().Keys[0] == fresh.ID() })
+	netns.Eventually(t, waitTimeout, "b has fetched the new secret", func() bool { return b.Status().Keys[0] == fresh.ID() })
 }
 
 func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {
@@ -497,7 +512,7 @@ func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {
 	a := start(t, host{name: "a", secret: s})
 	b := start(t, host{name: "b", secret: s}, a)
 	together(t, "a b", a, b)
-	b.cfg.Keyring = filepath.Join(folder, "keyring") // a disk that fails: no folder
+	b.cfg.Keyring = filepath.Join(folder, "keyring") // the folder does not exist, which simulates a disk failure
 	r, err := a.RotateKey(t.Context())
 	if !errors.Is(err, ErrRotation) || r.Used || len(r.Hosts) != 1 || r.Hosts[0].OK || !strings.Contains(r.Hosts[0].Message, "write the keyring") {
 		t.Fatalf("%+v, %v", r, err)

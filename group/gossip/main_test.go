@@ -6,8 +6,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Nothing that a test started goes on after it, but for what memberlist's Shutdown does not wait for: a probe or a sync that is
-// under way, and the answer to an indirect ping. Their own timeouts end them.
+// TestMain fails if a test leaks a goroutine. It ignores the goroutines that memberlist's Shutdown does not wait for: a running probe,
+// a running state sync, and the reply to an indirect ping. These goroutines end on their own timeouts.
 func TestMain(m *testing.M) {
 	const list = "github.com/hashicorp/memberlist.(*Memberlist)."
 	goleak.VerifyTestMain(m,

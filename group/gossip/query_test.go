@@ -7,6 +7,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// Host a sends queries to host b, whose handler supports the topic Holder but not the topic Connect.
+// The first query must return b's response. The second must fail with a hint that b runs an older release.
 func TestQueries(t *testing.T) {
 	s := NewSecret()
 	a := start(t, host{"a", s, nil})
@@ -21,8 +23,9 @@ func TestQueries(t *testing.T) {
 		answer, err := a.Query(t.Context(), "b", Holder, []byte("here"))
 		return err == nil && string(answer) == "here!"
 	})
+	// Hosts recognize an unsupported topic by this exact error text, which releases 0.1 and 0.2 send.
 	if text := unknownOperation(operation(Connect)).Error(); text != `this version does not know "connect"` {
-		t.Errorf("releases 0.1 and 0.2 do not answer %s", text)
+		t.Errorf("the error text differs from that of releases 0.1 and 0.2: %s", text)
 	}
 	netns.Eventually(t, waitTimeout, "advice to upgrade", func() bool {
 		_, err := a.Query(t.Context(), "b", Connect, nil)

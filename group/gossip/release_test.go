@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// The secrets in these samples protect nothing.
+// These files hold messages recorded from release 0.4. The current code must still understand them, so that a group can mix releases
+// during an upgrade. The secrets in the files are test data.
 const (
 	control04  = "testdata/0.4/control.txt"
 	identity04 = "testdata/0.4/identity.txt"
@@ -25,6 +26,8 @@ func TestControlMessagesOfRelease04(t *testing.T) {
 	}
 }
 
+// A host proves that it knows the group's secret with a TLS certificate whose key is derived from the secret.
+// The certificate also carries the greeting: the host name, the group name and the key ID.
 func TestTheCertificateOfRelease04ProvesTheSecret(t *testing.T) {
 	secret, err := ParseSecret(string(samples.Messages(t, identity04, "secret")[0]))
 	if err != nil {
@@ -43,6 +46,8 @@ func TestTheCertificateOfRelease04ProvesTheSecret(t *testing.T) {
 	}
 }
 
+// A member's metadata holds the application's text, an instance ID of the process, and a marker for TLS support.
+// A member without the marker counts as legacy.
 func TestMemberMetadataOfRelease04(t *testing.T) {
 	sample := samples.Messages(t, identity04, "metadata")[0]
 	if got := string(parseMeta(sample)); got != "vip=7947 policies 192.0.2.1" {

@@ -11,13 +11,13 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Outcome is what a step of a rotation did on one host.
+// Outcome is the result of a key rotation step on one host. A rotation replaces the secret that all hosts of the group share.
 type Outcome struct {
-	// Host is a name, or the address of a peer that is not a member.
+	// Host is the name of a member, or the address of a configured peer that has not joined.
 	Host string `json:"host"`
-	// OK: the host has the new key.
+	// OK is true if the host has the new key.
 	OK bool `json:"ok"`
-	// Message says what it did, or what to do.
+	// Message describes the state of the host, or tells the operator what to do.
 	Message string `json:"message"`
 }
 
@@ -26,23 +26,27 @@ type Rotation struct {
 	// Old and New are the IDs of the keys.
 	Old string `json:"old"`
 	New string `json:"new"`
-	// Used: the new key is in use.
+	// Used is true if the new key is in use.
 	Used bool `json:"used"`
-	// Finished: the old key is accepted no more.
+	// Finished is true if the old key is no longer accepted.
 	Finished bool `json:"finished"`
-	// Hosts reports on each host, this one first.
+	// Hosts has the outcome for each host, starting with the local host.
 	Hosts []Outcome `json:"hosts"`
 }
 
-// ErrRotation is the sentinel of a rotation that was refused or taken back; the message says why. Nothing changed then.
+// ErrRotation is wrapped by the error of a rotation that was refused or rolled back. The keys are then unchanged.
 var ErrRotation = errors.New("the key was not rotated")
 
-// RotateKey draws a new secret and brings it to all members without a gap: first all accept it, then all use it, then,
-// if no configured peer is away, the old one is accepted no more. A host that is away fetches the new key when it
-// comes back, as long as the old one is accepted; FinishRotation ends that. If a member cannot accept the new key, nothing
-// changes (ErrRotation, with the outcomes).
+// RotateKey generates a new secret and distributes it to all members without interrupting gossip. It takes three steps:
+//  1. All members accept the new key in addition to the old key.
+//  2. All members start to encrypt with the new key.
+//  3. All members retire the old key.
 //
-// Anyone who has the present secret can join and receive the new one. After a leak, write a new secret file on all hosts instead.
+// If step 1 fails on a member, RotateKey rolls it back and returns the outcomes with ErrRotation. Step 3 is skipped if step 2 failed
+// on a member or a configured peer is absent. Such a peer can return with the old key and fetch the new key, until FinishRotation is
+// called.
+//
+// Anyone who has the current secret can join and receive the new secret. After a leak, write a new secret file on all hosts instead.
 func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 	if !g.rotating.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
@@ -90,8 +94,9 @@ func (g *Gossip) mayRotate(ring keyring) error {
 	return nil
 }
 
-// FinishRotation ends an unfinished rotation: no host accepts another key than the one in use. Members that do not use
-// it are an error (ErrRotation), and nothing changes. Hosts that are away are named: they need the secret by hand.
+// FinishRotation completes an unfinished rotation, so that all members accept only the key that this host uses.
+// If a member cannot use that key, FinishRotation returns ErrRotation and retires nothing. The result also lists the absent peers, to
+// which the operator must copy the secret by hand.
 func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	if !g.rotating.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
@@ -115,6 +120,7 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	return r, err
 }
 
+// retireOldKeys makes the other members, and then this host, stop accepting all keys except rotation.New.
 func (g *Gossip) retireOld(ctx context.Context, r Rotation) (Rotation, error) {
 	outcomes, failed := g.onMembers(ctx, request{Op: opRetire, ID: r.New})
 	own := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
@@ -127,7 +133,7 @@ func (g *Gossip) retireOld(ctx context.Context, r Rotation) (Rotation, error) {
 	return r, nil
 }
 
-// onMembers asks each member but this host, one after the other, and says whether one failed.
+// sendToOtherMembers sends the request to each other member in turn. The boolean result is true if it failed on any member.
 func (g *Gossip) onMembers(ctx context.Context, r request) ([]Outcome, bool) {
 	var list []Outcome
 	failed := false
@@ -175,7 +181,7 @@ func done(op operation) string {
 	return "answered"
 }
 
-// away reports on the configured peers that are not members.
+// absentPeerOutcomes returns an Outcome for each configured peer that is not currently a member.
 func (g *Gossip) away(ctx context.Context) []Outcome {
 	var list []Outcome
 	for _, at := range g.missing(ctx) {
@@ -184,7 +190,7 @@ func (g *Gossip) away(ctx context.Context) []Outcome {
 	return list
 }
 
-// perform does on this host what another one asks for, authenticated.
+// applyOperation carries out the rotation step that another host requests. The caller must have authenticated that host.
 func (g *Gossip) perform(r request) answer {
 	var err error
 	switch r.Op {
@@ -209,8 +215,10 @@ func (g *Gossip) perform(r request) answer {
 	return answer{}
 }
 
-// The steps of a rotation. They are pure and idempotent.
+// The next four functions are the steps of a rotation. Each returns a new keyring, and is pure and idempotent.
+// The first secret of a keyring is the key in use. The other secrets are only accepted from peers.
 
+// acceptKey adds s to the accepted keys.
 func accept(k keyring, s Secret) (keyring, error) {
 	switch {
 	case slices.Contains(k.Secrets, s):
@@ -221,6 +229,7 @@ func accept(k keyring, s Secret) (keyring, error) {
 	return k.keep(append(slices.Clone(k.Secrets), s), time.Time{}), nil
 }
 
+// useKey makes an accepted key the key in use. If that is a change, it increments Turn, the version of the keyring.
 func use(k keyring, id string, now time.Time) (keyring, error) {
 	s, ok := k.byID(id)
 	if !ok {
@@ -234,6 +243,7 @@ func use(k keyring, id string, now time.Time) (keyring, error) {
 	return next, nil
 }
 
+// retireOtherKeys retires all keys except id, which must be the key in use.
 func retire(k keyring, id string, now time.Time) (keyring, error) {
 	if k.Secrets[0].ID() != id {
 		return k, fmt.Errorf("the key in use here is %s, not %s", k.Secrets[0].ID(), id)
@@ -241,6 +251,7 @@ func retire(k keyring, id string, now time.Time) (keyring, error) {
 	return k.keep(k.Secrets[:1:1], now), nil
 }
 
+// forgetKey undoes acceptKey. It removes the key without recording it as retired.
 func forget(k keyring, id string) (keyring, error) {
 	if k.Secrets[0].ID() == id {
 		return k, fmt.Errorf("the key %s is in use here", id)
@@ -249,7 +260,7 @@ func forget(k keyring, id string) (keyring, error) {
 	return keyring{Secrets: rest, Retired: k.Retired, Seed: k.Seed, Turn: k.Turn}, nil
 }
 
-// catchUp takes over the keyring of a peer that is newer than ours.
+// adoptPeerKeyring takes the secrets from a peer's response if the peer's keyring is newer than the local keyring.
 func (g *Gossip) catchUp(a answer) error {
 	if len(a.Secrets) == 0 || len(a.Secrets) > maxSecrets {
 		return nil
@@ -264,7 +275,7 @@ func (g *Gossip) catchUp(a answer) error {
 	}
 	return g.change(func(k keyring) (keyring, error) {
 		if a.Turn <= k.Turn {
-			return k, nil // a rotation reached us meanwhile
+			return k, nil // a rotation has updated this host in the meantime
 		}
 		next := k.keep(fresh, time.Now())
 		next.Turn = a.Turn
@@ -272,7 +283,8 @@ func (g *Gossip) catchUp(a answer) error {
 	})
 }
 
-// change makes every change of the keyring: first in the file, then in memberlist, then for those who derive keys from it.
+// updateKeyring applies step to the keyring. All keyring changes go through this method. It first writes the keyring file, then
+// updates memberlist, and finally calls OnKeys for the components that derive their own keys from the secrets.
 func (g *Gossip) change(step func(keyring) (keyring, error)) error {
 	g.ringMu.Lock()
 	defer g.ringMu.Unlock()
@@ -296,8 +308,8 @@ func (g *Gossip) change(step func(keyring) (keyring, error)) error {
 	return nil
 }
 
-// install gives memberlist the keys. It removes from the end only: memberlist's own removal writes into the list that its
-// readers hold, unless it takes the last (v0.7.0).
+// installKeys updates the encryption keys of memberlist. It only ever removes the last key of memberlist's list, to avoid a data race:
+// in v0.7.0, removing any other key modifies a slice that concurrent readers still hold.
 func (g *Gossip) install(next keyring) error {
 	wanted := make([][]byte, 0, len(next.Secrets))
 	for _, s := range next.Secrets {

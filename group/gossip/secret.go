@@ -17,20 +17,20 @@ import (
 
 const secretBytes = 32
 
-// Secret is what the hosts of a cluster share. No key is the secret itself: each use derives its own. It prints as
-// [redacted]. The zero value is not a secret.
+// Secret is the random value that all hosts of a group share. It is never used as a key directly: Key derives a separate key for each
+// purpose. A Secret prints as [redacted]. The zero value means that there is no secret.
 type Secret struct{ text string }
 
 const redacted = "[redacted]"
 
-// NewSecret draws one.
+// NewSecret generates a random secret.
 func NewSecret() Secret {
 	var b [secretBytes]byte
 	_, _ = rand.Read(b[:]) // never fails (crypto/rand)
 	return Secret{string(b[:])}
 }
 
-// ParseSecret reads what Reveal wrote: 32 bytes in standard base64.
+// ParseSecret parses the output of Reveal, which is 32 bytes in standard base64.
 func ParseSecret(text string) (Secret, error) {
 	b, err := base64.StdEncoding.Strict().DecodeString(text)
 	if err != nil || len(b) != secretBytes {
@@ -39,24 +39,25 @@ func ParseSecret(text string) (Secret, error) {
 	return Secret{string(b)}, nil
 }
 
-// Reveal is the secret as text, for a file that only root and the daemon can read.
+// Reveal returns the secret in base64. Store the result only in files that just root and the daemon can read.
 func (s Secret) Reveal() string { return base64.StdEncoding.EncodeToString([]byte(s.text)) }
 
-// IsZero says whether there is no secret.
+// IsZero reports whether s is the zero value.
 func (s Secret) IsZero() bool { return s.text == "" }
 
-// Key derives 32 bytes for a use by HKDF-SHA256 (RFC 5869) with the label as info: "gossip", "heartbeat".
+// Key derives a 32-byte key with HKDF-SHA256 (RFC 5869). The label names the purpose, such as "gossip" or "heartbeat", and is the info
+// parameter of HKDF.
 func (s Secret) Key(label string) []byte { return s.derive(nil, label) }
 
 func (s Secret) derive(salt []byte, label string) []byte {
 	key, err := hkdf.Key(sha256.New, []byte(s.text), salt, label, sha256.Size)
 	if err != nil {
-		panic(err) // only for more than 255 blocks
+		panic(err) // HKDF fails only if more than 255 blocks are requested
 	}
 	return key
 }
 
-// ID names the secret without revealing anything about it: eight hexadecimal digits. "" for none.
+// ID returns eight hexadecimal digits that identify the secret without revealing it. It returns "" for the zero value.
 func (s Secret) ID() string {
 	if s.IsZero() {
 		return ""
@@ -79,8 +80,8 @@ func (Secret) LogValue() slog.Value { return slog.StringValue(redacted) }
 // MarshalText implements encoding.TextMarshaler.
 func (Secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// ReadSecretFile reads the secrets of a file, one a line, the first in use and the others accepted; empty lines and
-// those that begin with # do not count, nor do the notes of a keyring file. The file must be closed to other users: mode 0600 or 0640.
+// ReadSecretFile reads a file with one secret per line. The first secret is in use, and the others are accepted from peers.
+// Empty lines, # comments and the metadata lines of a keyring file are ignored. The file mode must be 0640 or stricter.
 func ReadSecretFile(path string) ([]Secret, error) {
 	ring, err := readKeyring(path)
 	return ring.Secrets, err
@@ -98,9 +99,10 @@ func readKeyring(path string) (keyring, error) {
 	return ring, nil
 }
 
-// maxFile bounds what is read of a file that may be anything.
+// maxSecretFileBytes guards against a path that points to a large file by mistake.
 const maxFile = 64 << 10
 
+// readPrivateFile reads a small, regular text file. It fails if the file mode is more permissive than 0640.
 func readClosed(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -124,7 +126,8 @@ func readClosed(path string) ([]byte, error) {
 	return b, nil
 }
 
-// WriteSecretFile writes a new file with the secret, mode 0600. One that exists is an error: it may hold the only copy.
+// WriteSecretFile creates a file with the secret and mode 0600. It never overwrites a file, which might hold the only copy of another
+// secret.
 func WriteSecretFile(path string, s Secret) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

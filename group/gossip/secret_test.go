@@ -38,13 +38,13 @@ func TestASecretSurvivesItsText(t *testing.T) {
 	s := NewSecret()
 	again, err := ParseSecret(s.Reveal())
 	if err != nil || again != s {
-		t.Fatalf("came back as another one, %v", err)
+		t.Fatalf("the parsed secret differs from the original; error: %v", err)
 	}
 	if s.ID() == NewSecret().ID() || len(s.ID()) != 8 {
 		t.Errorf("ID %s", s.ID())
 	}
 	if string(s.Key("gossip")) == string(s.Key("heartbeat")) || len(s.Key("gossip")) != 32 {
-		t.Error("two labels give one key")
+		t.Error("want a different 32-byte key for each label")
 	}
 	for _, bad := range []string{"", "abc", strings.Repeat("A", 44), s.Reveal() + "A", s.Reveal()[1:]} {
 		if _, err := ParseSecret(bad); err == nil {
@@ -58,8 +58,8 @@ const (
 	knownHeartbeatKey = "c2bdf191694f149036c75f006a0202c413f345f5a14455cf5378081e7832d413"
 )
 
-// The derivation is fixed: hosts of two versions must agree. Checked against RFC 5869 by a second implementation
-// (openssl kdf HKDF, SHA-256, no salt).
+// The key derivation must never change, because hosts of different releases have to derive the same keys.
+// The expected keys were checked with a second implementation of RFC 5869 (openssl kdf HKDF, SHA-256, no salt).
 func TestTheKeyOfAKnownSecret(t *testing.T) {
 	s := Secret{strings.Repeat("\x01", secretBytes)}
 	if got, want := fmt.Sprintf("%x", s.Key("gossip")), knownGossipKey; got != want {
@@ -77,7 +77,7 @@ func TestSecretFilesThatOthersCanRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := WriteSecretFile(path, s); !errors.Is(err, os.ErrExist) {
-		t.Errorf("written over another one: %v", err)
+		t.Errorf("writing over an existing file: %v, want ErrExist", err)
 	}
 	for mode, ok := range map[os.FileMode]bool{0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false} {
 		if err := os.Chmod(path, mode); err != nil {
@@ -96,6 +96,8 @@ func TestSecretFilesThatOthersCanRead(t *testing.T) {
 	}
 }
 
+// A keyring file stores a host's secrets across key rotations, one per line. It also has metadata lines: "retired ID TIME" for a
+// former key, "turn N" for the version of the keyring, and "seed IDS" for the configured secrets that it started from.
 func TestKeyringsThatAreRefused(t *testing.T) {
 	good := NewSecret().Reveal()
 	for text, want := range map[string]string{
@@ -149,6 +151,8 @@ func FuzzKeyring(f *testing.F) {
 	})
 }
 
+// Each call of startWith simulates a start of the daemon with the given configured secrets. The keyring file takes precedence, unless
+// the operator has changed the configured secret or the file is damaged.
 func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	first, second := NewSecret(), NewSecret()
 	path := filepath.Join(t.TempDir(), "keyring")
@@ -164,6 +168,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if k := open(first); k.Secrets[0] != first {
 		t.Error("a new keyring does not begin with the configured secret")
 	}
+	// Simulate a completed rotation from the first secret to the second.
 	rotated := keyring{Secrets: []Secret{second}, Seed: idList([]Secret{first}), Turn: 1}
 	rotated.retire(first.ID(), time.Unix(1000, 0).UTC())
 	if err := writeKeyring(path, rotated); err != nil {
@@ -181,7 +186,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 		t.Errorf("a secret changed by hand: %d secrets, turn %d; want it in front of the one before, turn 2", len(k.Secrets), k.Turn)
 	}
 	if again := open(third); again.Turn != 2 {
-		t.Errorf("the same secret at the next start is another turn: %d", again.Turn)
+		t.Errorf("a restart with the same secret changed the keyring version to %d", again.Turn)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
@@ -197,7 +202,8 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	}
 }
 
-// The sample was written by the first release, with the configured secret retired. Its secrets protect nothing.
+// A keyring file from the first release must stay readable. In this sample, the configured secret (ID bfedfa2b) has been retired.
+// The secrets are test data.
 func TestTheKeyringOfTheFirstRelease(t *testing.T) {
 	dir := t.TempDir()
 	key, ring := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")

@@ -9,8 +9,11 @@ import (
 // spreadInterval is the pause before each ping of spread.
 const spreadInterval = 25 * time.Millisecond
 
-// spread calls a function of memberlist that broadcasts news of this host and waits until that was sent. Meanwhile it pings the members, because
-// each ping carries the waiting broadcasts. memberlist's own rounds are a second apart, so that an idle host sleeps.
+// spread speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a message
+// and blocks until the message has been sent.
+//
+// memberlist's regular gossip rounds are a second apart, so that an idle host rarely wakes up. However, every ping also carries the
+// queued messages. spread therefore keeps pinging all other members until broadcast returns.
 func (g *Gossip) spread(broadcast func(timeout time.Duration) error) error {
 	sent := make(chan struct{})
 	var pings sync.WaitGroup
@@ -26,7 +29,7 @@ func (g *Gossip) spread(broadcast func(timeout time.Duration) error) error {
 				case <-sent:
 					return
 				case <-time.After(spreadInterval):
-					_, _ = g.list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address)) // the probes judge a member that does not answer
+					_, _ = g.list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address)) // memberlist's own probes detect failed members
 				}
 			}
 		})

@@ -8,23 +8,23 @@ import (
 	"time"
 )
 
-// Status is what 'headgate gossip status' shows. It holds no secret.
+// Status is this host's view of its group, as 'headgate gossip status' prints it. It contains no secrets.
 type Status struct {
 	Cluster string `json:"cluster"`
 	Host    string `json:"host"`
 	Address string `json:"address"`
-	// Keys are the IDs of the valid keys, the one in use first; more than one: a rotation is not finished.
+	// Keys are the IDs of the valid keys, starting with the key in use. Several keys mean that a key rotation is unfinished.
 	Keys    []string       `json:"keys"`
 	Retired []RetiredKeyID `json:"retired,omitempty"`
 	Members []Member       `json:"members"`
-	// Clash says why this host must not serve, or "".
+	// Clash is empty unless this host must not serve because another host has the same name. It then explains the conflict.
 	Clash      string      `json:"clash,omitempty"`
 	Conditions []Condition `json:"conditions"`
-	// Counts says how often each kind of condition was met, since the start.
+	// Counts says how often each kind of condition (a problem with a peer) has occurred since the process started.
 	Counts map[Kind]uint64 `json:"counts"`
 }
 
-// RetiredKeyID names a key that is valid no more.
+// RetiredKeyID identifies a key that is no longer valid, and says when it was retired.
 type RetiredKeyID struct {
 	ID string    `json:"id"`
 	At time.Time `json:"at"`
@@ -43,26 +43,26 @@ func (g *Gossip) Status() Status {
 	return s
 }
 
-// Secrets are the valid ones, the one in use first.
+// Secrets returns the valid secrets, starting with the secret in use.
 func (g *Gossip) Secrets() []Secret {
 	return append([]Secret(nil), g.ring.Load().Secrets...)
 }
 
-// The paths of Handler, on the admin socket of the process that gossips.
+// These are the URL paths that Handler serves on the admin socket of the process that runs gossip.
 const (
 	StatusPath = "/v1/gossip"
 	RotatePath = "/v1/gossip/rotate"
 	FinishPath = "/v1/gossip/rotate/finish"
 )
 
-// Reply is what the paths that rotate answer: 200, or 409 with Error.
+// Reply is the response body of RotatePath and FinishPath. Error is set if the status is 409 (refused) or 500.
 type Reply struct {
 	Rotation
 	Error string `json:"error,omitempty"`
 }
 
-// Handler serves GET StatusPath, POST RotatePath and POST FinishPath, as JSON. It checks nobody: mount it on a socket
-// that only the daemon's group can reach.
+// Handler serves GET StatusPath, POST RotatePath and POST FinishPath, as JSON. It does not authenticate clients, so mount it on a
+// socket that only the daemon's Unix group can reach.
 func (g *Gossip) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+StatusPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -83,10 +83,10 @@ func (g *Gossip) Handler() http.Handler {
 	return mux
 }
 
-// rotationLimit is enough for the timeouts of all hosts in all steps.
+// rotationTimeout is long enough for every host to time out in every step of a rotation.
 const rotationLimit = 2 * time.Minute
 
-// uninterrupted lets a rotation finish even if the command that asked for it is interrupted.
+// newRotationContext returns a context that lets a rotation finish even if the client disconnects.
 func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), rotationLimit)
 }
@@ -105,5 +105,5 @@ func replyRotation(w http.ResponseWriter, r Rotation, err error) {
 func reply(w http.ResponseWriter, code int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(body) // the client went
+	_ = json.NewEncoder(w).Encode(body) // an error means that the client has disconnected
 }

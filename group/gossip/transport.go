@@ -12,17 +12,19 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// transport wraps that of memberlist. It reports packets and streams of another group with their sender, and takes out the connections
-// of the TLS channel and of the legacy protocol, which share the port.
+// transport wraps memberlist's network transport, for two purposes:
+//   - Three protocols share the TCP port: memberlist's own, headgate's TLS channel between hosts, and the legacy protocol that
+//     older releases use instead of TLS. The transport routes each connection by its first bytes.
+//   - memberlist labels its traffic with the name of the group. The transport drops traffic with another label, and reports the sender.
 type transport struct {
 	*memberlist.NetTransport
-	label       string
-	note        func(Kind, string, string)
+	label       string                     // the name of this host's group
+	note        func(Kind, string, string) // reports a problem: its kind, the peer and a message
 	serveTLS    func(net.Conn)
 	serveLegacy func(net.Conn)
 	packets     chan *memberlist.Packet
 	streams     chan net.Conn
-	slots       chan struct{} // bounds the streams that are looked at, hence more than 1
+	slots       chan struct{} // a semaphore that limits concurrent calls of dispatch
 	done        chan struct{}
 	closing     sync.Once
 	running     sync.WaitGroup
@@ -59,9 +61,9 @@ func bindError(cfg Config, err error) error {
 	return err
 }
 
-// start begins to pass on what comes in.
-func (t *transport) start(note func(Kind, string, string), serveTLS, serveLegacy func(net.Conn)) {
-	t.note = note
+// start sets the callbacks, and begins to forward incoming packets and connections.
+func (t *transport) start(recordCondition func(Kind, string, string), serveTLS, serveLegacy func(net.Conn)) {
+	t.note = recordCondition
 	t.serveTLS = serveTLS
 	t.serveLegacy = serveLegacy
 	t.running.Go(t.passPackets)
@@ -74,8 +76,8 @@ func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 // StreamCh implements memberlist.Transport.
 func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown implements memberlist.Transport. What comes in is passed on or dropped until the listeners have ended, so
-// that they never wait.
+// Shutdown implements memberlist.Transport. It stops the listeners before the forwarding goroutines, so that a listener never blocks
+// on a channel that has no reader.
 func (t *transport) Shutdown() error {
 	var err error
 	t.closing.Do(func() {
@@ -104,7 +106,7 @@ func (t *transport) passPackets() {
 	}
 }
 
-// ours looks at the label of a packet.
+// checkPacketLabel reports whether the packet belongs to this host's group. If not, it records a condition about the sender.
 func (t *transport) ours(p *memberlist.Packet) bool {
 	label := labelOf(p.Buf)
 	if label == t.label {
@@ -134,13 +136,13 @@ func (t *transport) passStreams() {
 					t.dispatch(conn)
 				})
 			default:
-				_ = conn.Close() // a flood; an honest peer tries again
+				_ = conn.Close() // too many connections at once; a legitimate peer will retry
 			}
 		}
 	}
 }
 
-// labelByte begins what memberlist sends under a label; the length and the label follow.
+// labelByte is the first byte of memberlist's label header. It is followed by one length byte and the label.
 const labelByte = 244
 
 // dispatch reads the first bytes of a stream, and passes it to the handler of its protocol.
@@ -150,13 +152,13 @@ func (t *transport) dispatch(conn net.Conn) {
 	t.running.Go(func() {
 		select {
 		case <-t.done:
-			_ = conn.Close() // unblocks look
+			_ = conn.Close() // unblocks readHeader
 		case <-finished:
 		}
 	})
 	head, err := readHead(conn)
 	if err != nil {
-		_ = conn.Close() // a port scan, or a peer that went
+		_ = conn.Close() // a port scan, or a peer that has disconnected
 		return
 	}
 	if string(head) == legacyMagic {
@@ -179,7 +181,7 @@ func (t *transport) dispatch(conn net.Conn) {
 	}
 }
 
-// readHead reads the first four bytes, or memberlist's whole label.
+// readHeader reads enough bytes to identify the protocol: four bytes, plus the rest of memberlist's label if there is one.
 func readHead(conn net.Conn) ([]byte, error) {
 	if err := conn.SetReadDeadline(time.Now().Add(lookTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
@@ -198,7 +200,7 @@ func readHead(conn net.Conn) ([]byte, error) {
 	return head, nil
 }
 
-// labelOf gives the label that the bytes begin with; "" where there is none, which is never ours.
+// parseLabel returns the memberlist label at the start of head, or "" if there is none. A group name is never empty.
 func labelOf(head []byte) string {
 	if len(head) < 2 || head[0] != labelByte || len(head) < 2+int(head[1]) {
 		return ""
@@ -206,7 +208,7 @@ func labelOf(head []byte) string {
 	return string(head[2 : 2+int(head[1])])
 }
 
-// peekedConn is a stream whose first bytes have been put back.
+// peekedConn is a connection whose first bytes have already been read into head. Read returns these bytes first.
 type peekedConn struct {
 	net.Conn
 	head []byte

@@ -14,6 +14,9 @@ import (
 	"pgregory.net/rapid"
 )
 
+// FuzzEnvelope parses arbitrary bytes as an envelope, the message format of the legacy (pre-TLS) protocol between hosts.
+// An envelope has a plaintext greeting that identifies the sender, and a sealed (encrypted and authenticated) payload.
+// An accepted greeting must be safe to log, and an arbitrary payload must never pass authentication.
 func FuzzEnvelope(f *testing.F) {
 	f.Add([]byte(`{"greeting":{"cluster":"c","host":"h","key":"0123abcd","verdict":"welcome"},"random":"AAAA","sealed":"AAAA"}`))
 	f.Add([]byte(`{"greeting":{"host":"\u0000"}}`))
@@ -25,16 +28,17 @@ func FuzzEnvelope(f *testing.F) {
 		}
 		for _, text := range []string{e.Greeting.Cluster, e.Greeting.Host, e.Greeting.KeyID, e.Greeting.Retired} {
 			if len(text) > maxName || strings.ContainsAny(text, "\n\r\x00\x1b") {
-				t.Fatalf("let through: %q", text)
+				t.Fatalf("accepted an unsafe name: %q", text)
 			}
 		}
 		var r request
 		if seal.open(fromClient, e, &r) == nil {
-			t.Fatal("believed what nobody sealed")
+			t.Fatal("accepted a payload that was not sealed with the secret")
 		}
 	})
 }
 
+// FuzzFrames checks that reading length-prefixed frames neither panics nor hangs.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte("\x00\x02{}\x00"))
 	f.Add([]byte{0xff, 0xff, '{'})
@@ -51,6 +55,7 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
+// FuzzLabel checks the parsers for the group label of a packet and for the metadata of a member.
 func FuzzLabel(f *testing.F) {
 	f.Add([]byte{labelByte, 1, 'x', 0})
 	f.Add([]byte{labelByte, 255})
@@ -59,12 +64,12 @@ func FuzzLabel(f *testing.F) {
 			t.Fatalf("label %q", label)
 		}
 		if len(parseMeta(b)) > len(b) {
-			t.Fatal("longer than what it came from")
+			t.Fatal("the parsed metadata is longer than the input")
 		}
 	})
 }
 
-// Everything of an exchange is authentic: changed, from another exchange, or turned around, it is refused.
+// A sealed message must be rejected if it is modified, replayed in another exchange, or reflected back to its sender.
 func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
 	s, server, client := NewSecret(), bytes.Repeat([]byte{1}, randomBytes), bytes.Repeat([]byte{2}, randomBytes)
 	seal := newSealer(s, server, client)
@@ -76,7 +81,7 @@ func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
 	good := envelope{Greeting: g, Sealed: sealed}
 	var r request
 	if err := seal.open(fromClient, good, &r); err != nil || r.Op != opRetire {
-		t.Fatalf("the right one: %+v, %v", r, err)
+		t.Fatalf("the unmodified message: %+v, %v", r, err)
 	}
 	renamed, cut, turned := good, good, good
 	renamed.Greeting.Host = "other"
@@ -97,11 +102,14 @@ func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
 		"nothing was sealed": {seal, fromClient, envelope{Greeting: g}},
 	} {
 		if err := c.with.open(c.direction, c.e, &r); err == nil {
-			t.Errorf("%s: believed", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
+// Some log lines of memberlist become conditions, which are problems shown in the gossip status. The expected value is "KIND PEER" for
+// a condition, "logged" for a line that goes to the log, and "" for a line that does neither. Each line is written twice, and may be
+// logged only once.
 func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
 	for line, want := range map[string]string{
 		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946":         "WrongKey 10.0.0.3",
@@ -134,7 +142,8 @@ func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
 	}
 }
 
-// Of two that meet exactly one refuses, whatever they thought before; the clocks of the two ends of an exchange differ.
+// When two processes have the same host name, exactly one must lose the clash and refuse to serve. This must hold even if their ages
+// are only seconds apart, and whether or not they have refused before.
 func TestOneOfTwoRivalsRefuses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a := namesake{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
@@ -144,7 +153,7 @@ func TestOneOfTwoRivalsRefuses(t *testing.T) {
 			t.Skip("one process")
 		}
 		if loses(a, b) == loses(b, a) {
-			t.Fatalf("%+v and %+v judge alike", a, b)
+			t.Fatalf("%+v and %+v both win or both lose", a, b)
 		}
 	})
 }
@@ -152,14 +161,15 @@ func TestOneOfTwoRivalsRefuses(t *testing.T) {
 func TestTheYoungerProcessRefuses(t *testing.T) {
 	old, young := namesake{instance: 1, age: time.Hour}, namesake{instance: 2, age: time.Minute}
 	if loses(old, young) || !loses(young, old) {
-		t.Error("the older one refuses")
+		t.Error("want only the younger process to lose")
 	}
 	old.refused = true
 	if !loses(old, young) {
-		t.Error("one that has refused takes its name from one that serves")
+		t.Error("a process that already refuses to serve wins against a serving process")
 	}
 }
 
+// The expected value is "HOST PORT", or "!" for an invalid address.
 func TestPeersAsTheyAreWritten(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.0.0.2": "10.0.0.2 7946", "10.0.0.2:1": "10.0.0.2 1", "fd00::2": "fd00::2 7946", "[fd00::2]": "fd00::2 7946", "[fd00::2]:5": "fd00::2 5",
@@ -177,7 +187,7 @@ func TestPeersAsTheyAreWritten(t *testing.T) {
 	}
 }
 
-// A keyring step that is done twice is done once, and no step loses the key in use.
+// Each step of a key rotation must be idempotent, and must never remove the key in use.
 func TestStepsOfARotation(t *testing.T) {
 	old, fresh := NewSecret(), NewSecret()
 	k := keyring{Secrets: []Secret{old}, Seed: "s"}
@@ -190,6 +200,7 @@ func TestStepsOfARotation(t *testing.T) {
 			}
 		}
 	}
+	// expectKeyring checks the version (turn) of the keyring and its secrets. The first secret is the key in use.
 	want := func(turn uint64, secrets ...Secret) {
 		t.Helper()
 		if idList(k.Secrets) != idList(secrets) || k.Turn != turn || k.Seed != "s" {
