@@ -29,10 +29,11 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected texts")
 
-// fakeProxy answers every probe with the same sighting, and remembers the probe.
+// fakeProxy replaces nginx. Explain sends the proxy a probe, which is a dry run of a request. fakeProxy records the last probe and
+// returns a fixed result.
 type fakeProxy struct {
 	seen  luapush.Sighting
-	peers string
+	peers string // the JSON list of an upstream's endpoints
 	err   error
 	probe luapush.Probe
 }
@@ -59,7 +60,9 @@ func listeners() []model.Listener {
 	}
 }
 
-// knowledge is of one host with a good, a broken and an empty route, and of Ingresses that are not served.
+// testDaemonState returns the fixture for all tests. The host shop.test has a working route (/cart), a route whose Service is missing
+// (/broken) and a route without usable endpoints (/empty). The Ingress "late" conflicts with "web". The Ingresses "foreign" and
+// "plain" are not served, because they have another class or no class.
 func knowledge() Knowledge {
 	source := func(service string) model.Source {
 		return model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: service, Port: "80"}
@@ -118,10 +121,13 @@ func knowledge() Knowledge {
 	}
 }
 
+// routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far.
 func routed(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }
 
+// cartRoute returns the proxy's view of the route /cart. Policy holds the connect, send and read timeouts in milliseconds, and the
+// number of tries.
 func cart() *luapush.RouteView {
 	return &luapush.RouteView{
 		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},
@@ -148,12 +154,13 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 	}
 }
 
+// goldenCase is a request together with the proxy's result for it. The expected explanation is in testdata/<name>.json.
 type textCase struct {
 	name   string
 	q      Question
 	seen   luapush.Sighting
 	peers  string
-	bare   bool // the daemon knows nothing yet
+	bare   bool // the daemon has not read any Kubernetes objects yet
 	expect Outcome
 }
 
@@ -168,7 +175,7 @@ func textCases() []textCase {
 	rewrites := cart()
 	rewrites.Rewrites, rewrites.Policy, rewrites.Profile, rewrites.MaxBody = true, "", "", 0
 	broken := *cart()
-	broken.Path, broken.Unavailable, broken.Source[3] = "/broken", true, "nobody"
+	broken.Path, broken.Unavailable, broken.Source[3] = "/broken", true, "nobody" // Source[3] is the Service name
 	empty := *cart()
 	empty.Path, empty.Source[3], empty.MaxBody = "/empty", "empty", 0
 	sent := &luapush.Sent{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
@@ -252,7 +259,7 @@ func manyPeers() string {
 	return `{"peers":[` + strings.Join(list, ",") + `]}`
 }
 
-// The tests of cmd/headgate/text print the same files.
+// The tests of cmd/headgate/text use the same golden files as input for the text output.
 func TestJSON(t *testing.T) {
 	for _, c := range textCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -289,7 +296,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// TestSurvivesJSON: what crosses the admin socket says the same afterwards.
+// The daemon sends an explanation to the command as JSON. Nothing may get lost, and empty lists must be [] instead of null.
 func TestSurvivesJSON(t *testing.T) {
 	for _, c := range textCases() {
 		e, err := Explain(t.Context(), c.q, &fakeProxy{seen: c.seen, peers: c.peers}, knowledge())
@@ -315,6 +322,7 @@ func TestSurvivesJSON(t *testing.T) {
 	}
 }
 
+// 192.0.2.1 and 2001:db8::1 are the placeholders for an unknown client or destination address. The client port is always 50000.
 func TestProbe(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -389,7 +397,8 @@ func TestProxyThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// FuzzQuestion: whatever is asked, what is sent stays one request.
+// FuzzQuestion checks that no input can inject a line break, and thus a second request, into the probe. The probe's client and
+// listener must also have the same IP family.
 func FuzzQuestion(f *testing.F) {
 	for _, s := range []string{"http://shop.test/cart?a=b", "https://[::1]:443/", "http://a/%zz\r\nHost: b", "http://é.test", "https://a:65535#x"} {
 		f.Add(s, "GET", "A: b")
@@ -415,7 +424,7 @@ func FuzzQuestion(f *testing.F) {
 			}
 		}
 		if probe.Client.Addr().Is4() != probe.Listener.Addr().Is4() {
-			t.Errorf("%s asks %s", probe.Client, probe.Listener)
+			t.Errorf("client %s and listener %s have different IP families", probe.Client, probe.Listener)
 		}
 	})
 }

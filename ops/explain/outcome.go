@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// outcome says what happens to the request, and why if it is an error.
+// addOutcome decides whether the request being explained is forwarded, redirected, served by the gateway itself, or rejected. For a
+// rejection it also sets the reason. It works from the result of the probe, which is the proxy's dry run of the request.
 func (e *explainer) outcome() {
 	if e.seen.Sent != nil && e.Upstream != nil {
 		e.Outcome = Backend
@@ -25,6 +26,8 @@ func (e *explainer) outcome() {
 		return
 	}
 	e.Outcome = Failure
+	// The cases roughly follow the stages of routing: listener, host, route, access checks, upstream. Notes are messages that filters
+	// left during the probe.
 	switch r := e.seen.Router; {
 	case r == nil:
 		e.refused()
@@ -69,7 +72,8 @@ func (e *explainer) outcome() {
 	}
 }
 
-// warnOfProvider adds a hint if a real request may fail although the probe, which skips authentication, has reached the backend.
+// hintAtUnavailableProvider warns if the route's identity provider is unavailable. The probe skips authentication, so it can succeed
+// where a real request would fail.
 func (e *explainer) warnOfProvider() {
 	if e.Outcome != Backend {
 		return
@@ -82,6 +86,7 @@ func (e *explainer) warnOfProvider() {
 	}
 }
 
+// explainFilterResponse handles a response that a filter produced. A status of 400 or more counts as a rejection with the reason why.
 func (e *explainer) answeredByStep(why string) {
 	if e.Status < http.StatusBadRequest {
 		e.Outcome = Answer
@@ -91,7 +96,7 @@ func (e *explainer) answeredByStep(why string) {
 	e.Why = why
 }
 
-// listAdmits reports whether the client is known to have passed the route's list of addresses, so that a later check has refused it.
+// allowListAdmits reports whether the route's IP allow-list is known to contain the client. If so, a 403 must come from a later check.
 func (e *explainer) listAdmits(client string) bool {
 	route := e.modelRoute()
 	address, err := netip.ParseAddr(client)
@@ -99,7 +104,8 @@ func (e *explainer) listAdmits(client string) bool {
 		slices.ContainsFunc(e.Result.Model.Clients, func(c *model.Clients) bool { return c.ID == route.Clients && c.Holds(address) })
 }
 
-// clientRefused names the address that was judged, which may be another one than that of the connection.
+// explainClientRefused reports that the IP allow-list rejected address. Behind a trusted proxy, this client IP can differ from the
+// connection's source address.
 func (e *explainer) clientRefused(address string) {
 	e.Reason = ClientRefused
 	e.Why = fmt.Sprintf("client %s is not among the addresses that %s %s/%s lets in (allowlist-source-range, denylist-source-range)",
@@ -112,6 +118,7 @@ func (e *explainer) clientRefused(address string) {
 	}
 }
 
+// explainInvalidRequest handles a request that nginx rejected before the router ran.
 func (e *explainer) refused() {
 	e.Reason = Refused
 	e.Why = fmt.Sprintf("nginx refuses the request before any route is looked for (%d %s): "+
@@ -121,6 +128,7 @@ func (e *explainer) refused() {
 	}
 }
 
+// explainNoHost handles a request for which the router found no virtual host. broken is true if the host's entry exists but is unreadable.
 func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, not a switch
 	name := e.Request.Host
 	if broken {
@@ -147,6 +155,7 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 	}
 }
 
+// explainNoRoute handles a request whose host is known, but whose path matched no rule.
 func (e *explainer) noRoute(regexError string) {
 	what := fmt.Sprintf("host %q", e.Host.Name)
 	if e.Host.Name == "" {
@@ -176,7 +185,8 @@ func (e *explainer) noRoute(regexError string) {
 	e.unserved()
 }
 
-// unserved names the Ingresses that have the host and are not ours: the usual cause is their class.
+// hintAtUnservedIngresses names the Ingresses that have the request's hostname but that headgate does not serve. The usual cause is a
+// wrong or missing Ingress class.
 func (e *explainer) unserved() {
 	if e.Result == nil {
 		return

@@ -9,7 +9,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// passedThrough explains a request whose connection the proxy hands to the stream process, and reports whether it is one.
+// explainPassthrough fills in the explanation if the request goes to an Ingress with ssl-passthrough, and returns false otherwise.
+// nginx does not terminate TLS for such a host. It hands the connection to the headgate-stream process, which forwards it as a TCP
+// stream.
 func (e *explainer) passedThrough(l model.Listener) bool {
 	if e.Result == nil || l.Scheme != model.HTTPS {
 		return false
@@ -23,7 +25,7 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	e.Request.Host = name
 	e.Host = &Host{Name: string(host.Name)}
 	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
-	stream := &model.Stream{}
+	stream := &model.Stream{} // stays empty if the host has no stream on this listener
 	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool {
 		return s.ServerName == host.Name && s.Address == l.Address && s.Listener == ""
 	}); at >= 0 {
@@ -31,7 +33,8 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 		e.passthroughBackend(stream)
 	}
 	client := e.asked.client
-	switch e.Outcome = Failure; {
+	e.Outcome = Failure
+	switch {
 	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
@@ -48,12 +51,14 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	return true
 }
 
+// addPassthroughBackend adds the stream's Ingress, Service and endpoints to the explanation.
 func (e *explainer) passthroughBackend(s *model.Stream) {
 	e.nameSource(Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name})
 	upstream := e.Result.Model.Upstreams.Find(s.Upstream.SortKey())
 	if upstream == nil {
 		return
 	}
+	// An upstream ID has the form "namespace/service/port", optionally followed by "#" and a suffix.
 	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
 	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
 	e.Upstream = streamUpstream(string(s.Upstream), upstream)

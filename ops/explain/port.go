@@ -14,10 +14,10 @@ import (
 	"headgate/sync/assemble"
 )
 
-// NotForwarded is the Reason for a TCP or UDP port that this host should serve and cannot.
+// NotForwarded is the Reason for a TCP or UDP service whose forwarding this host has failed to set up.
 const NotForwarded Reason = "NotForwarded"
 
-// parsePort reads what follows tcp:// or udp://.
+// parsePortURL parses the argument of a command such as `headgate explain tcp://192.0.2.20:53`. hostPort is the text after "://".
 func (q Question) parsePort(transport model.Transport, rest string) (parsed, error) {
 	p := parsed{transport: transport}
 	if err := p.authority(strings.TrimSuffix(rest, "/")); err != nil || p.port == 0 {
@@ -26,7 +26,8 @@ func (q Question) parsePort(transport model.Transport, rest string) (parsed, err
 	return p, p.between(q.Client, q.Address)
 }
 
-// connection explains what happens to a new connection to a TCP or UDP port.
+// explainConnection explains what happens to a new connection to a TCP or UDP port. The port belongs either to a stream, which is the
+// model's name for a forwarded TCP or UDP service, or to an HTTP listener of the proxy.
 func (e *explainer) connection(ctx context.Context) {
 	e.Outcome = Failure
 	if e.Result == nil {
@@ -55,6 +56,7 @@ func (e *explainer) connection(ctx context.Context) {
 		e.Reason = NoListener
 		e.Why = "no service has this address and port; headgate services lists them"
 		e.portProblems(func(p problem.Problem) bool {
+			// "data[53]" is the entry for port 53 in a ConfigMap of TCP or UDP services.
 			return p.Field == fmt.Sprintf("data[%d]", e.asked.port) ||
 				slices.Contains([]problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}, p.Reason)
 		})
@@ -62,9 +64,11 @@ func (e *explainer) connection(ctx context.Context) {
 	}
 }
 
-// findPort prefers a stream of the very address or server name, then a listener, then a stream of all addresses.
+// findPortOwner returns the stream or the HTTP listener that receives the connection, if any. It prefers a stream with exactly the
+// requested address or TLS server name, then a listener, and then any other stream on that port.
 func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 	address := e.asked.to
+	// A socket on a wildcard address such as 0.0.0.0 does not cover the addresses that were allocated from a load balancer pool.
 	pooled := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
 	covers := func(a netip.AddrPort) bool {
 		return a.Port() == e.asked.port && (!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !pooled)
@@ -79,6 +83,7 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 			candidates = append(candidates, s)
 		}
 	}
+	// The URL has a hostname, but the services on this port are bound to specific addresses, so the result can only be a guess.
 	if !address.IsValid() && slices.ContainsFunc(candidates, func(s *model.Stream) bool { return !s.Address.Addr().IsUnspecified() }) {
 		e.Unresolved = e.asked.name
 		var urls []string
@@ -95,8 +100,10 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 	return cmp.Or(candidates...), nil
 }
 
+// maxListed limits the length of lists in an explanation.
 const mostListed = 10
 
+// explainStream describes how a stream is forwarded, lists its endpoints and problems, and decides whether the connection succeeds.
 func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	var observe services.Observer
 	if e.Observe != nil {
@@ -132,7 +139,8 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 			}
 		}
 	}
-	switch e.Why = service.Reason; {
+	e.Why = service.Reason
+	switch {
 	case !model.NewClients(s.Sources, nil).Holds(e.asked.client):
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the client %s is in none of the source ranges", e.asked.client)
@@ -152,6 +160,7 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 			e.hint("%s", service.Reason)
 		}
 	}
+	// Add the problems of the object that defines the stream, and of its backend Services.
 	e.portProblems(func(p problem.Problem) bool {
 		o := p.Object
 		return o.Kind == s.Kind && o.Namespace == s.Namespace && o.Name == s.Name ||

@@ -13,32 +13,33 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Question is a request that somebody would like explained.
+// Question is the input of `headgate explain`. It describes the request or connection that the user wants explained.
 type Question struct {
-	// URL is http:// or https://, a host with an optional port, and the rest, which is sent as it stands.
-	// For a TCP or UDP service it is tcp:// or udp://, an address and a port.
+	// URL is an http:// or https:// URL, whose path and query are sent unchanged. For a TCP or UDP service, it has a form such as
+	// tcp://192.0.2.20:53.
 	URL string `json:"url"`
-	// Method is "GET" when it is "".
+	// Method defaults to "GET".
 	Method string `json:"method,omitempty"`
-	// Header are lines "Name: value". A Host among them takes the place of the URL's; the SNI stays the URL's.
+	// Header holds lines of the form "Name: value". A Host header overrides the URL's host, but the SNI still comes from the URL.
 	Header []string `json:"header,omitempty"`
-	// Client is the client's address; "" means a documentation address (RFC 5737). It matters with trustedProxies.
+	// Client is the client IP. It defaults to a documentation address (RFC 5737), and matters for settings such as trustedProxies.
 	Client string `json:"client,omitempty"`
-	// Address is the one that the client connects to, which tells Gateways and classes apart. With "", it is that of the URL, or
-	// else one that serves the host.
+	// Address is the destination IP, which selects among Gateways and Ingress classes. It defaults to the IP in the URL, if there is one,
+	// and otherwise to an address that serves the hostname.
 	Address string `json:"address,omitempty"`
-	// Target takes the place of the URL's path and query, for request targets that no URL has; "" does not.
+	// Target, if set, replaces the URL's path and query. It allows request targets that a URL cannot express, such as "*".
 	Target string `json:"target,omitempty"`
 }
 
-// ErrQuestion is what every error about a Question itself wraps.
+// ErrQuestion is wrapped by every error about an invalid Question.
 var ErrQuestion = errors.New("the request cannot be explained")
 
 func wrong(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrQuestion, fmt.Sprintf(format, args...))
 }
 
-// nobody gives an address that is for documentation only (RFC 5737, RFC 3849).
+// placeholderIP returns an address that is reserved for documentation (RFC 5737, RFC 3849). It is IPv6 if sameFamilyAs is, and
+// otherwise IPv4.
 func nobody(like netip.Addr) netip.Addr {
 	if like.Is6() {
 		return netip.MustParseAddr("2001:db8::1")
@@ -46,25 +47,25 @@ func nobody(like netip.Addr) netip.Addr {
 	return netip.MustParseAddr("192.0.2.1")
 }
 
-// Check says what is wrong with q without asking anybody.
+// Check validates q without contacting the daemon or the proxy.
 func (q Question) Check() error {
 	_, err := q.parse()
 	return err
 }
 
-// parsed is a Question taken apart.
+// parsedQuestion is a validated Question with its defaults applied.
 type parsed struct {
 	scheme  model.Scheme
 	name    string // the URL's host without its port and brackets
-	host    string // what stands in the Host header
-	port    uint16 // 0: the URL names none
+	host    string // the Host header that follows from the URL
+	port    uint16 // 0 if the URL has no port
 	target  string
 	method  string
 	header  []string
 	client  netip.Addr
 	to      netip.Addr // invalid if it is not known
-	address bool       // name is an address
-	nobody  bool       // no client was named
+	address bool       // urlHost is an IP address
+	nobody  bool       // the user gave no client IP, so client is a placeholder
 
 	transport model.Transport // "" for HTTP
 }
@@ -85,7 +86,7 @@ func (q Question) parse() (parsed, error) {
 	if err := p.authority(rest[:end]); err != nil {
 		return p, err
 	}
-	p.target, _, _ = strings.Cut(rest[end:], "#") // a client keeps the fragment to itself
+	p.target, _, _ = strings.Cut(rest[end:], "#") // clients do not send the fragment
 	if !strings.HasPrefix(p.target, "/") {
 		p.target = "/" + p.target
 	}
@@ -101,6 +102,7 @@ func (q Question) parse() (parsed, error) {
 	return p, p.between(q.Client, q.Address)
 }
 
+// parseAuthority parses the "host" or "host:port" part of a URL.
 func (p *parsed) authority(text string) error {
 	if strings.Contains(text, "@") {
 		return wrong("%q holds credentials: leave them out", text)
@@ -115,7 +117,7 @@ func (p *parsed) authority(text string) error {
 		p.name = text[:at]
 		p.port = uint16(port)
 		if p.port == defaultPort(p.scheme) {
-			p.host = p.name // as clients do
+			p.host = p.name // clients omit the default port from the Host header
 		}
 	}
 	if p.name == "" {
@@ -134,6 +136,7 @@ func defaultPort(s model.Scheme) uint16 {
 	return 80
 }
 
+// parseHeaders stores the header lines and adds a Host header if there is none. It rejects line breaks in the method, target and headers.
 func (p *parsed) headers(lines []string) error {
 	named := false
 	for _, line := range lines {
@@ -163,7 +166,7 @@ func (p parsed) serverName() string {
 	return strings.TrimSuffix(strings.ToLower(p.name), ".")
 }
 
-// hostName is what the request asks for.
+// hostName returns the lower-case name in the Host header, or else the name in the URL. It returns "" for an IP address.
 func (p parsed) hostName() string {
 	for _, line := range p.header {
 		var named parsed
@@ -174,6 +177,7 @@ func (p parsed) hostName() string {
 	return p.serverName()
 }
 
+// parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
 func (p *parsed) between(client, address string) error {
 	to, err := netip.ParseAddr(cmp.Or(address, p.name))
 	if address != "" && (err != nil || to.Zone() != "") {
@@ -203,8 +207,8 @@ func (p *parsed) from(client string) error {
 	return nil
 }
 
-// listener finds where the request comes in. Without a port in the URL that is the default one, or the first
-// of the scheme. ok is false when nothing listens there.
+// chooseListener picks the listener that receives the request. If several fit, it prefers the scheme's default port, and then the
+// client's IP family. ok is false if no listener has the URL's scheme and port.
 func (p parsed) listener(all []model.Listener) (l model.Listener, ok bool) {
 	var found []model.Listener
 	for _, l := range all {
@@ -228,9 +232,9 @@ func (p parsed) listener(all []model.Listener) (l model.Listener, ok bool) {
 	return slices.MinFunc(found, func(a, b model.Listener) int { return rank(a) - rank(b) }), true
 }
 
-// probe is what is sent to the proxy.
+// buildProbe returns the dry-run request that the proxy routes as if it had arrived at the listener l.
 func (p parsed) probe(l model.Listener) luapush.Probe {
-	const anyPort = 50000 // of the client: nothing depends on it
+	const anyPort = 50000 // arbitrary, because routing does not depend on it
 	probe := luapush.Probe{
 		TLS: p.scheme == model.HTTPS, Client: netip.AddrPortFrom(p.client, anyPort), Listener: l.Address,
 		Method: p.method, Target: p.target, Header: p.header,
@@ -239,7 +243,7 @@ func (p parsed) probe(l model.Listener) luapush.Probe {
 		probe.ServerName = p.name
 	}
 	if local := l.Address.Addr(); local.IsUnspecified() || local.Is4() != p.client.Is4() {
-		// Which address of the host it is nobody can know.
+		// The real destination address is unknown, so use a placeholder of the client's IP family.
 		probe.Listener = netip.AddrPortFrom(nobody(p.client), l.Address.Port())
 	}
 	return probe

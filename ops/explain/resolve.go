@@ -5,8 +5,11 @@ import (
 	"net/netip"
 )
 
-// Resolving asks a question. If the answer is a guess, because only an address tells TCP and UDP services apart, it looks the name up
-// and asks again. The guess stands if that leads to no service: the name may be that of a router in front.
+// WithDNSLookup calls explain for q, and uses DNS if the result is only a guess. That happens for a URL such as tcp://db.example:5432,
+// because TCP and UDP services on the same port differ only in their IP address.
+//
+// WithDNSLookup then calls explain again for each address of the name, until it finds a service. If it finds none, it returns the
+// guess, because the name may point to a router in front of this host.
 func Resolving(q Question, ask func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error)) (Explanation, error) {
 	guess, err := ask(q)
 	if err != nil || guess.Unresolved == "" {
@@ -15,7 +18,7 @@ func Resolving(q Question, ask func(Question) (Explanation, error), lookup func(
 	addresses, lookupErr := lookup(guess.Unresolved)
 	for i := range addresses[:min(len(addresses), mostListed)] {
 		addresses[i] = addresses[i].Unmap()
-		if q.Address = addresses[i].String(); q.Check() != nil { // the client is of the other family
+		if q.Address = addresses[i].String(); q.Check() != nil { // the address and the client have different IP families
 			continue
 		}
 		if e, err := ask(q); err != nil || e.Reason != NoListener {

@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// Without an IP address, the explanation of tcp://db.test:5432 is only a guess. If DNS resolves the name to 192.0.2.2, the service
+// "db" on that address must replace the guess. If the name resolves to 192.0.2.1, where nothing listens, the guess must stay. The IPv6
+// address that DNS returns first must be skipped, because the client uses IPv4.
 func TestANameChoosesTheService(t *testing.T) {
 	answers := map[string]Explanation{"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"}}
 	ask := func(q Question) (Explanation, error) { return answers[q.Address], nil }

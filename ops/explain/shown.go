@@ -7,12 +7,13 @@ import (
 	"headgate/gateway/redact"
 )
 
-// shownURL hides the credentials that a rule has put into a URL. What comes from the question is not a secret.
+// redactURL hides possible credentials that a redirect or rewrite rule has put into a URL, such as the value in "?token=abc". Values
+// that also appear in the URL that the user passed to `headgate explain` stay visible, because the user already knows them.
 func (e *explainer) shownURL(text string) string {
 	asked := string(e.asked.scheme) + "://" + e.asked.host + e.asked.target
 	decoded := unescaped(asked)
 	if r := e.seen.Router; r != nil {
-		decoded += " " + r.Path // without dot segments: the groups of a rewrite come from it
+		decoded += " " + r.Path // a rewrite takes its capture groups from this normalised path
 	}
 	return redact.Hider(func(value string) string {
 		if strings.Contains(asked, value) || strings.Contains(decoded, unescaped(value)) {
@@ -22,6 +23,7 @@ func (e *explainer) shownURL(text string) string {
 	}).URL(text)
 }
 
+// unescapeIfValid percent-decodes text, and returns it unchanged if the encoding is invalid.
 func unescaped(text string) string {
 	if plain, err := url.PathUnescape(text); err == nil {
 		return plain
@@ -29,7 +31,8 @@ func unescaped(text string) string {
 	return text
 }
 
-// shownConditions describes those that the request has met. It had the exact values itself, but a regular expression may name others.
+// redactConditions prepares the header and query conditions of the matching rule for display. An exact value is safe to show, because
+// the user's request contained it. A regular expression, marked by "~", could reveal other accepted values, so it is redacted.
 func (e *explainer) shownConditions(met string) string {
 	if !strings.Contains(met, "~") {
 		return met

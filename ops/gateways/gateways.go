@@ -1,5 +1,5 @@
-// Package gateways lists the Gateways with their addresses, listeners and routes, and the verdict on each. It shows the status as
-// this host computes it, so objects from manifests have one too. `headgate gateways` prints it.
+// Package gateways lists the Gateway API Gateways with their addresses, listeners and routes, and says whether each is being served.
+// It uses the statuses that this host computes, so it also works for objects from manifest files. `headgate gateways` prints the list.
 package gateways
 
 import (
@@ -28,15 +28,15 @@ const (
 	NotServing State = "not serving"
 )
 
-// Verdict is a state and the conditions that are not as they should be.
+// Verdict is the state of an object, together with the status conditions that report a fault or a warning.
 type Verdict struct {
 	State      State       `json:"state"`
 	Conditions []Condition `json:"conditions,omitempty"`
-	// Problem is one that no condition shows, such as an older route that gets all connections.
+	// Problem describes an error that no condition shows, for example that an older route gets all connections.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Condition is one of Gateway API.
+// Condition is a Gateway API status condition.
 type Condition struct {
 	Type    string `json:"type"`
 	Status  string `json:"status"`
@@ -44,37 +44,37 @@ type Condition struct {
 	Message string `json:"message"`
 }
 
-// List is sorted by name. All objects in it are named "namespace/name".
+// List holds the Gateways, sorted by name. All objects in it are named "namespace/name".
 type List struct {
 	Gateways []Gateway `json:"gateways" nullable:"false"`
 }
 
-// Gateway is one of a class of ours.
+// Gateway describes a Gateway whose GatewayClass belongs to headgate.
 type Gateway struct {
 	Name   string `json:"name"`
 	Origin string `json:"origin,omitempty"`
 	Class  string `json:"class"`
 	Verdict
-	// OnHosts is set if it is served on the addresses of the edge hosts.
+	// OnHosts is true if the Gateway is served on the edge hosts' own addresses.
 	OnHosts   bool      `json:"onHosts"`
 	Addresses []Address `json:"addresses,omitempty"`
-	// Listeners include those of its ListenerSets.
+	// Listeners also includes the listeners of the Gateway's ListenerSets.
 	Listeners    []Listener `json:"listeners,omitempty"`
 	ListenerSets []Part     `json:"listenerSets,omitempty"`
-	// Routes are the first of RouteCount; those that are not served come first.
+	// Routes starts with the routes that are not served, and may be truncated by Query.Routes. RouteCount is the full number.
 	Routes     []Route `json:"routes,omitempty"`
 	RouteCount int     `json:"routeCount"`
 	// Policies are the BackendTLSPolicies of the Services that it routes to.
 	Policies []Part `json:"policies,omitempty"`
 }
 
-// Address is one that a Gateway has, or asks for in vain.
+// Address is an address that a Gateway has or has requested. If the request was denied, Refused gives the reason.
 type Address struct {
 	Value   string `json:"value"`
 	Refused string `json:"refused,omitempty"`
 }
 
-// Part is another object that belongs to a Gateway.
+// Part is a ListenerSet or BackendTLSPolicy that belongs to a Gateway.
 type Part struct {
 	Name string `json:"name"`
 	Verdict
@@ -82,7 +82,7 @@ type Part struct {
 
 // Listener is one entry of spec.listeners.
 type Listener struct {
-	// ID is how the list of routes names it.
+	// ID is the identifier by which `headgate routes` refers to this listener.
 	ID             model.ListenerID `json:"id"`
 	Name           string           `json:"name"`
 	ListenerSet    string           `json:"listenerSet,omitempty"`
@@ -93,32 +93,34 @@ type Listener struct {
 	Verdict
 }
 
-// Route is one that names the Gateway or one of its ListenerSets.
+// Route is a route whose parentRefs include the Gateway or one of its ListenerSets.
 type Route struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Origin string `json:"origin,omitempty"`
-	// Listeners are the names of those that it is attached to.
+	// Listeners names the listeners to which the route is attached.
 	Listeners []string `json:"listeners,omitempty"`
 	Verdict
 }
 
-// Query narrows a list.
+// Query filters the list of Gateways.
 type Query struct {
 	Name   string `query:"name" doc:"Only the Gateways of a namespace, or one: namespace/name."`
 	Routes int    `query:"routes" doc:"Most routes to list for each Gateway; all by default."`
 }
 
-// judge makes a verdict. Without the vital condition, an object serves nothing.
+// summarizeConditions derives an object's state from its conditions. The state is NotServing if the condition requiredType is not
+// true, and Degraded if another condition reports a fault.
 func judge(conditions []metav1.Condition, vital string) Verdict {
 	v := Verdict{State: Serving}
 	for _, c := range conditions {
 		switch {
 		case c.Reason == c.Type || c.Reason == string(gatewayv1.ListenerReasonNoConflicts):
-			continue
+			continue // a healthy condition, such as type Accepted with reason Accepted
 		case c.Type == vital && c.Status != metav1.ConditionTrue:
 			v.State = NotServing
 		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig), c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
+			// These two conditions are only warnings. They are listed, but do not change the state.
 		case v.State == Serving:
 			v.State = Degraded
 		}
@@ -131,15 +133,15 @@ func judge(conditions []metav1.Condition, vital string) Verdict {
 
 const programmed = string(gatewayv1.GatewayConditionProgrammed)
 
-// lister finds the Gateway of a parent or a listener.
+// listBuilder attaches listeners, routes and policies to their Gateways.
 type lister struct {
 	problems   []problem.Problem
-	byParent   map[claim.Key]*Gateway
+	byParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
 	byListener map[model.ListenerID]*Gateway
 	closed     map[model.ListenerID]bool
 }
 
-// Of lists the Gateways of a build.
+// Of lists the Gateways that match q. result is the outcome of translating the Kubernetes objects into the routing model.
 func Of(r *compose.Result, q Query) List {
 	all := gatewayapi.StatusesOf(r.Report)
 	l := lister{r.Problems, map[claim.Key]*Gateway{}, map[model.ListenerID]*Gateway{}, map[model.ListenerID]bool{}}
@@ -168,7 +170,7 @@ func Of(r *compose.Result, q Query) List {
 	order := []State{NotServing, Degraded, Serving}
 	for _, g := range found {
 		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(one Listener) bool { return one.State != NotServing }) {
-			g.State = Degraded // on the address that it had before
+			g.State = Degraded // some listeners still serve on the Gateway's previous address
 		}
 		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
 		if g.RouteCount = len(g.Routes); q.Routes > 0 {
@@ -228,7 +230,7 @@ func (l lister) addListener(owner claim.Key, spec gatewayv1.Listener, status gat
 	}
 }
 
-// addRoute lists a route once for each Gateway, however many of its parents lead there.
+// addRoute adds a route to each of its Gateways once, even if several of its parentRefs lead to the same Gateway.
 func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
 	conditions := map[*Gateway][]metav1.Condition{}
 	for _, p := range s.Status.Parents {
@@ -237,6 +239,7 @@ func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus
 		}
 	}
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
+	// The conditions already show errors in parentRefs. Find the first other error, which they may not show.
 	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
 	for g := range conditions {
 		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}

@@ -8,8 +8,15 @@ import (
 	"headgate/gateway/compose/composetest"
 )
 
+// The list must sort a Gateway's routes as "not serving", "degraded", "serving", and must apply the query's name filter and route
+// limit. The objects contain these faults:
+//   - The HTTPS listener "bare" has no certificate, so the route a/closed on it is not served.
+//   - The TCPRoute a/second loses its listener to a/first.
+//   - The Gateway b/other does not admit the route a/both, which is in another namespace.
+//   - The BackendTLSPolicy refers to a missing ConfigMap.
 func TestWhatIsNotServedComesFirst(t *testing.T) {
 	const toApp = "rules: [{backendRefs: [{name: app, port: 80}]}]"
+	// Spec adds an object with the given YAML as its spec. "us" is headgate's GatewayClass.
 	w := composetest.NewWorld()
 	w.Spec("Service a/app", "ports: [{port: 80}]")
 	w.Spec("Service a/secure", "ports: [{port: 80}]")
@@ -23,6 +30,7 @@ func TestWhatIsNotServedComesFirst(t *testing.T) {
 	w.Spec("TCPRoute a/first", "parentRefs: [{name: edge}]", toApp)
 	w.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
 
+	// Each expected text has "gateway state routeCount", then "route [listeners] state" per route, then "policy state" per policy.
 	for q, want := range map[Query]string{
 		{Name: "a"}:                 "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; a/first [mail] serving; a/tls not serving",
 		{Name: "a/edge", Routes: 1}: "a/edge degraded 4; a/closed [bare] not serving; a/tls not serving",

@@ -15,18 +15,19 @@ import (
 
 const (
 	assumedClass = "assumed-by-lint"
-	// firstAssumedPort is where the ports of assumed listeners begin. Each has its own, so that they cause no conflicts.
+	// firstAssumedPort is the base for the ports of assumed listeners. Each listener gets its own port, to avoid conflicts.
 	firstAssumedPort = 40000
 )
 
-// assumptions stand in for what only the cluster has. Assumed objects have no Origin.
+// assumptions adds placeholder objects to the manifests that `headgate lint` checks. Manifests often refer to classes and Gateways
+// that exist only in the cluster, so lint assumes that they exist. An assumed object has an empty Origin (file and line).
 type assumptions struct {
 	*snapshot.Snapshot
 	config    config.Config
-	listeners map[string]snapshot.Key // the assumed Gateway for each listener that routes name
+	listeners map[string]snapshot.Key // routes that refer to the same missing listener share one assumed Gateway
 	ports     gatewayv1.PortNumber
 	warnings  []problem.Problem
-	// parents has the missing parent behind each reference that points at an assumed Gateway.
+	// missingParents records the original target of each reference that was redirected to an assumed Gateway.
 	parents map[reference]problem.Ref
 }
 
@@ -36,8 +37,9 @@ type reference struct {
 	field  string
 }
 
-// assume adds our classes to s, and a Gateway that admits everything for each parent that is missing. Without them, nothing of a
-// chart would be judged.
+// addAssumedObjects adds headgate's IngressClass and GatewayClass to s. For each missing parent of a route or ListenerSet, it also
+// adds a Gateway that admits all namespaces. Without these objects, lint would ignore the Ingresses and routes of a typical Helm
+// chart.
 func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, listeners: map[string]snapshot.Key{}, ports: firstAssumedPort}
 	a.parents = map[reference]problem.Ref{}
@@ -74,7 +76,7 @@ func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumpt
 
 func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Key: snapshot.Key{Name: name}} }
 
-// add leaves an object of the files alone.
+// addIfMissing adds o, unless the files already define an object of that kind and name.
 func (a *assumptions) add(kindName string, o snapshot.Object) {
 	kind, _ := snapshot.KindNamed(kindName)
 	if key := o.Metadata().Key; kind.Find(a.Snapshot, key) == nil {
@@ -91,7 +93,7 @@ func (a *assumptions) attach(routeKind string, route *snapshot.Meta, refs []gate
 	}
 }
 
-// attachSet does the same for the Gateway of a ListenerSet.
+// attachListenerSet points a ListenerSet at an assumed Gateway if its own Gateway is missing.
 func (a *assumptions) attachSet(set *snapshot.ListenerSet) {
 	to := &set.Spec.ParentRef
 	ref := gatewayv1.ParentReference{Group: to.Group, Kind: to.Kind, Namespace: to.Namespace, Name: to.Name}
@@ -100,7 +102,8 @@ func (a *assumptions) attachSet(set *snapshot.ListenerSet) {
 	}
 }
 
-// standIn returns the Gateway that is assumed in place of a parent, if the files lack that.
+// assumeParent checks whether ref names a Gateway or ListenerSet that the files do not contain. If so, it records a warning and
+// returns the assumed Gateway that replaces this parent.
 func (a *assumptions) standIn(child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) (_ snapshot.Key, assumed bool) {
 	parent := gatewayapi.ParentKey(child.Namespace, ref)
 	kind, _ := snapshot.KindNamed(parent.Kind)
@@ -128,6 +131,7 @@ func valueOf[T any](field *T) (value T) {
 	return value
 }
 
+// addGateway adds an assumed Gateway with one listener to the namespace of the missing parent.
 func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.ProtocolType) snapshot.Key {
 	a.ports++
 	listener := gatewayv1.Listener{
@@ -148,12 +152,14 @@ func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 	return key
 }
 
-// apply takes back the refusals that follow from not knowing the cluster and the edge hosts, and adds the warnings about assumptions.
+// adjustProblems handles the errors that may only exist because lint cannot see the cluster and the edge hosts. It drops them or turns
+// them into warnings. The result also contains the warnings about assumed parents.
 func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
 	namespaces, _ := snapshot.KindNamed("Namespace")
 	for _, p := range problems {
 		switch p.Reason {
-		case problem.PackageMissing, problem.ClassNotFound: // this is no edge host; Report.Notes names the objects of other classes
+		case problem.PackageMissing, problem.ClassNotFound:
+			// The packages installed on this machine do not matter, and Report.Notes already lists the objects of other classes.
 			continue
 		case problem.AllocationFailed:
 			p.Warning = p.Warning || !a.config.LoadBalancer.Enabled()

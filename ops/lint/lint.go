@@ -1,5 +1,6 @@
-// Package lint gives the verdicts of the admission webhook for files of manifests, with file and line. It asks no cluster: what the
-// files refer to and do not hold is assumed to exist. `headgate lint` prints the result.
+// Package lint checks manifest files by the rules of the admission webhook, and reports each problem with its file and line. It does
+// not contact a cluster, and assumes that referenced objects exist if the files do not contain them. `headgate lint` prints the
+// result.
 package lint
 
 import (
@@ -25,10 +26,10 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// Stdin is the name of the File that is standard input.
+// Stdin is the File.Name of standard input.
 const Stdin = "stdin"
 
-// File is one input.
+// File is a manifest file to check.
 type File struct {
 	Name    string
 	Content []byte
@@ -37,44 +38,44 @@ type File struct {
 // Options say which gateway the files are meant for.
 type Options struct {
 	Config config.Config
-	// GatewayClass is ours, unless the files define it.
+	// GatewayClass names the class that is assumed to belong to headgate, unless the files define that class themselves.
 	GatewayClass string
-	// Namespace is that of objects that name none; "" means default.
+	// Namespace applies to objects that have no namespace. "" means "default".
 	Namespace string
-	// Checks asks for Report.Paths.
+	// Checks makes Run fill in Report.Paths.
 	Checks bool
-	// WithProxy calls use with a running proxy for a configuration, or says why there is none. It is only called if one is needed, and
-	// may be nil.
+	// WithProxy starts an nginx proxy for the configuration c and passes it to use, or returns why it cannot. Run only calls it if some
+	// value cannot be validated without nginx. It may be nil.
 	WithProxy func(ctx context.Context, c config.Config, use func(admission.Proxy)) error
 }
 
-// Report is the verdict on all files.
+// Report is the result for all files.
 type Report struct {
-	// Objects counts the Ingresses, routes, Gateways and EdgePolicies that were judged.
+	// Objects counts the Ingresses, routes, Gateways and EdgePolicies that were checked.
 	Objects  int       `json:"objects"`
 	Errors   int       `json:"errors"`
 	Warnings int       `json:"warnings"`
 	Findings []Finding `json:"findings"`
-	// Notes say what was not judged.
+	// Notes list the objects and values that could not be checked.
 	Notes []string `json:"notes"`
-	// Paths are listed on request.
+	// Paths lists the access checks of each URL path. It is only set with Options.Checks.
 	Paths []routecheck.CheckedPath `json:"paths,omitempty"`
 }
 
-// Severity is what the webhook would do.
+// Severity says how the admission webhook would treat a finding.
 type Severity string
 
-// An Error is refused, a Warning admitted.
+// The webhook rejects an object with an Error, and admits an object with a Warning.
 const (
 	Error   Severity = "error"
 	Warning Severity = "warning"
 )
 
-// Finding is one problem with its place.
+// Finding is one problem and its location.
 type Finding struct {
 	File string `json:"file"`
 	Line int    `json:"line"`
-	// Template is the file that Helm has made the object from.
+	// Template is the Helm template that produced the object.
 	Template  string   `json:"template,omitempty"`
 	Severity  Severity `json:"severity"`
 	Kind      string   `json:"kind,omitempty"`
@@ -87,14 +88,15 @@ type Finding struct {
 	Missing problem.Ref `json:"-"`
 }
 
-// Run judges the objects as if they were created in the order of the files.
+// Run validates the objects as if they were created in the order in which they appear in the files.
 func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	s := read(files, o.Namespace, now)
-	s.Plugins = pluginfolder.Read(ctx, o.Config.PluginDir, o.Config.StateDir, &snapshot.Snapshot{}).Plugins // without their faults
+	// Load the installed plugins, but ignore errors in the plugin folder.
+	s.Plugins = pluginfolder.Read(ctx, o.Config.PluginDir, o.Config.StateDir, &snapshot.Snapshot{}).Plugins
 	effective := configmap.Apply(o.Config, s, configmap.Kept{}, nil)
 	c := effective.Config
 	c.WatchIngressWithoutClass = true // the default class of the cluster is not known
-	invalidValues := checkSchemas(s)  // before assume rewrites the references to missing parents
+	invalidValues := checkSchemas(s)  // must run before addAssumedObjects rewrites the references to missing parents
 	assumed := assume(s, c, o.GatewayClass)
 	settings := admission.Config{Options: assemble.Build(c), StrictPathTypes: c.Webhook.StrictPathTypes}
 	verdict, built := admission.New(settings).All(ctx, s, now)
@@ -117,13 +119,15 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	return r
 }
 
-// read joins the files. Of two definitions of one object the first counts.
+// parseFiles merges the objects of all files into one snapshot. If an object is defined twice, the first definition wins and the
+// second is reported.
 func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, f := range files {
 		set := manifests.ParseIn(namespace, f.Name, f.Content)
-		// The fault without a line counts the objects of other kinds, which every chart has.
+		// The parser reports objects of unrelated kinds, such as Deployments, in one fault without a line number. Drop that fault, because
+		// every chart has such objects.
 		s.Faults = append(s.Faults, slices.DeleteFunc(set.Faults, func(fault snapshot.Fault) bool { return fault.Origin == f.Name })...)
 		for _, o := range set.Objects {
 			m := o.Metadata()
@@ -132,6 +136,7 @@ func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 					Message: first.Metadata().Origin + " defines it already: remove one of the two, or lint them separately"})
 				continue
 			}
+			// The older object wins a conflict, so assign creation times in file order.
 			if now = now.Add(time.Millisecond); m.Created.IsZero() {
 				m.Created = now
 			}
@@ -147,14 +152,15 @@ func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 	return s
 }
 
-// count also names what was not judged, so that a wrong class does not pass for a clean result.
+// countObjects counts the checked objects. It adds a note for each object of another controller, so that a wrong class does not look
+// like a clean result.
 func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
 	for _, name := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(name)
 		for o := range kind.All(s) {
 			m := o.Metadata()
 			switch _, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare); {
-			case m.Origin == "": // assumed
+			case m.Origin == "": // a placeholder that lint added itself
 			case ours, name == snapshot.KindEdgePolicy:
 				r.Objects++
 			default:
@@ -165,6 +171,7 @@ func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
 	}
 }
 
+// addFindings converts problems to findings, sorted by file and line. An object's Origin has the form "file:line".
 func (r *Report) add(files []File, problems []problem.Problem) {
 	order := map[string]int{}
 	lines := map[string]manifests.Lines{}
@@ -173,11 +180,11 @@ func (r *Report) add(files []File, problems []problem.Problem) {
 	}
 	for _, p := range problems {
 		colon := strings.LastIndexByte(p.Object.Origin, ':')
-		if colon < 0 { // an object that was assumed, or that only the configuration names
+		if colon < 0 { // not from a file: a placeholder, or an object that only the configuration names
 			continue
 		}
 		file := files[order[p.Object.Origin[:colon]]]
-		first, _ := strconv.Atoi(p.Object.Origin[colon+1:]) // manifests has written it
+		first, _ := strconv.Atoi(p.Object.Origin[colon+1:]) // the parser always writes a valid number
 		if _, indexed := lines[file.Name]; !indexed {
 			lines[file.Name] = manifests.LinesOf(file.Name, file.Content)
 		}
@@ -201,7 +208,8 @@ func (r *Report) add(files []File, problems []problem.Problem) {
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Or(order[a.File]-order[b.File], a.Line-b.Line) })
 }
 
-// templateAt finds the comment that `helm template` writes above the document of a line.
+// templateAt returns the Helm template that produced the given line, or "". `helm template` starts each YAML document with a comment
+// such as "# Source: chart/templates/ingress.yaml".
 func templateAt(content []byte, line int) string {
 	var template []byte
 	for text := range bytes.Lines(content) {

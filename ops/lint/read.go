@@ -10,7 +10,9 @@ import (
 	"headgate/ops/manifestfiles"
 )
 
-// ReadFiles reads each file once. Empty input is an error, because it is what a failed helm leaves in a pipe.
+// ReadFiles reads the manifests that the arguments of `headgate lint` name: files, folders, or "-" for standard input, which is the
+// default. A file that is named twice is read once. Empty input is an error, so that `helm template | headgate lint` fails if helm
+// fails.
 func ReadFiles(stdin io.Reader, args []string) ([]File, error) {
 	if len(args) == 0 {
 		args = []string{"-"}

@@ -13,12 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The API server validates an object before the admission webhook sees it, so gateway/admission tolerates values such as port 99999.
-// Files have passed no API server. This file makes up for that with the rules in schema_rules.go.
+// The API server validates an object against its schema before the admission webhook sees it, so gateway/admission does not check for
+// values such as port 99999. Manifest files have not been through an API server, so lint applies the schema rules itself. The rules
+// are in schema_rules.go.
 
-// schemaCheck walks the spec of one object.
+// schemaCheck collects the schema violations in the spec of one object.
 type schemaCheck struct {
-	rules    map[string]valueRule
+	rules    map[string]valueRule // keyed by the last two elements of a field's path, such as "rules[].name"
 	object   problem.Object
 	problems []problem.Problem
 }
@@ -60,7 +61,8 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 	}
 }
 
-// addSchemaProblems adds the invalid values of our own objects, unless the build has already refused the same field.
+// addSchemaProblems appends the schema violations in invalid to problems. It skips objects that headgate does not serve, and fields
+// for which problems already has an error.
 func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Result) []problem.Problem {
 	ofBuild := problems
 	for _, p := range invalid {

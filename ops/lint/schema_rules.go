@@ -13,21 +13,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// valueRule checks one JSON value. It returns what to write instead, or "" for a valid value. It never quotes the value, which
-// may be a credential.
+// valueRule checks one JSON value of a manifest in the way that the Kubernetes API server would. It returns advice on how to fix the
+// value, or "" if the value is valid. The advice never quotes the value, which may be a credential.
 type valueRule func(value any) (advice string)
 
-// fieldRule applies a rule to some fields. Each field is written as the last two steps of its path, such as "backendRefs[].port".
+// fieldRule applies a rule to a space-separated list of fields. Each field is written as the last two elements of its path, such as
+// "backendRefs[].port".
 type fieldRule struct {
 	rule   valueRule
 	fields string
 }
 
-// rulesFor returns the rules of a kind by field.
+// rulesFor returns the rules for a Kubernetes kind, keyed by field.
 func rulesFor(kind string) map[string]valueRule {
 	var list []fieldRule
 	switch kind {
-	case snapshot.KindEdgePolicy: // gateway/edgepolicy is stricter than the CRD
+	case snapshot.KindEdgePolicy: // needs no rules, because gateway/edgepolicy validates more strictly than the CRD
 	case "Ingress":
 		list = ingressRules()
 	case "TLSRoute", "TCPRoute", "UDPRoute":
@@ -55,8 +56,9 @@ func ingressRules() []fieldRule {
 	}
 }
 
-// gatewayRules are those of Gateway API. A test compares their bounds with the CRDs of the version in go.mod.
+// gatewayRules returns the rules for Gateway API objects. A test compares their limits with the CRDs of the version in go.mod.
 func gatewayRules() []fieldRule {
+	// references lists a field in every type of object reference. For "port", it returns "backendRef.port backendRefs[].port …".
 	references := func(field string) string {
 		const all = `backendRef.* backendRefs[].* parentRef.* parentRefs[].* certificateRefs[].* caCertificateRefs[].*
 			clientCertificateRef.* extensionRef.* parametersRef.* kinds[].*`
@@ -129,7 +131,7 @@ func length(low, high int) valueRule {
 	}
 }
 
-// oneOf checks only strings: the method of a GRPCRoute is a mapping.
+// oneOf ignores values that are not strings, because matches[].method is a string in an HTTPRoute but a mapping in a GRPCRoute.
 func oneOf(allowed ...string) valueRule {
 	return func(value any) string {
 		if text, isText := value.(string); isText && !slices.Contains(allowed, text) {
