@@ -45,17 +45,20 @@ end
 function _M.around(route, deps)
     local ngx, get = deps.ngx, deps.get
 
+    -- Return the response body for a challenge path. Return nil or false if the token is unknown or must not be served here.
     local function find_key_authorization(path)
         if #path > #PREFIX + MAX_TOKEN_BYTES or tostring(path:sub(1, #PREFIX)) ~= PREFIX then
             return nil
         end
         local tokens = deps.decode(deps.meta:get(TOKENS_KEY) or "{}")
         local name = get("host") or ""
+        -- The substring starts at the last slash of the prefix, so the key is "<hostname>/<token>".
         local key_authorization = tokens[name .. tostring(path:sub(#PREFIX))]
         return key_authorization and not deps.withheld(name) and key_authorization
     end
 
     return function(scheme)
+        -- A span points into nginx's memory, which avoids creating a Lua string for every request. tostring() converts it.
         local path = get("uri", span.of)
         local key_authorization = path and path:byte(2) == DOT and find_key_authorization(path)
         if not key_authorization then

@@ -42,7 +42,7 @@ end
 --   sni, certificates, settings: this worker's caches of those objects
 --   report: records errors for the worker's status
 --   has_host: function(name, suffix), reports whether exactly that hostname is served
---   cache: an LRU cache of parsed certificates {token (the version), chain, key}; chain and key are nil if parsing never succeeded
+--   cache: an LRU cache of parsed certificates {version, chain, key}; chain and key are nil if parsing never succeeded
 --   reject: function(reason), fails the handshake
 --   log: writes to the error log
 -- @treturn function function(port), the handler; port describes the port of an Ingress class (listeners.lua), or is nil
@@ -57,7 +57,7 @@ function _M.new(deps)
             return nil
         end
         local cached = cache:get(id)
-        if cached and cached.token == version then
+        if cached and cached.version == version then
             return cached.chain and cached
         end
         local pem = deps.certificates:read(id)
@@ -72,12 +72,13 @@ function _M.new(deps)
         end
         if not key then
             deps.report:failed("cert/" .. id, chain_err or key_err or "cannot be parsed")
+            -- Record the broken version, so that it is not parsed again, but keep the previous chain and key.
             cached = cached or {}
-            cached.token = version
+            cached.version = version
             cache:set(id, cached)
             return cached.chain and cached
         end
-        cached = { token = version, chain = chain, key = key }
+        cached = { version = version, chain = chain, key = key }
         cache:set(id, cached)
         return cached
     end
@@ -107,14 +108,17 @@ function _M.new(deps)
                 end
             end
         end
+        -- The catch-all host has the empty name.
         return (lookup_host("", suffix, stamp))
     end
 
+    -- Return the host's certificate, or else the default certificate.
     local function choose(name, port, stamp)
         local found = find_host_certificate(name, class_suffix(port and port.class), stamp)
         if found then
             return found
         elseif port then
+            -- The address belongs to an Ingress class, which has its own default certificate.
             return port.certificate and get_parsed(port.certificate, stamp)
         end
         local settings = deps.settings:get("global", stamp)
@@ -122,6 +126,7 @@ function _M.new(deps)
         return id and get_parsed(id, stamp)
     end
 
+    -- Report whether an exact or wildcard host serves the name. The catch-all host does not count.
     local function is_known(name, port)
         local suffix = class_suffix(port and port.class)
         name = normalize_name(name)
@@ -137,7 +142,7 @@ function _M.new(deps)
         end
         local found = choose(ssl.server_name(), port, stamp)
         if not found then
-            return
+            return -- nginx keeps the certificate from nginx.conf
         end
         local ok, err = ssl.clear_certs()
         if ok then

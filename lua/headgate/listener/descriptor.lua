@@ -33,6 +33,7 @@ local SOL_SOCKET, SCM_RIGHTS, EPOLL_CTL_DEL, ENOENT = 1, 1, 2, 2
 -- The highest descriptor to try when searching for the epoll instance. Its number is low, because it is created before any connection.
 local MAX_EPOLL_FD = 8192
 
+-- The arguments of sendmsg(), which all calls share. `rights` is a control message with one descriptor, so it ends after fd.
 local iovec = ffi.new("headgate_iovec")
 local rights = ffi.new("headgate_rights",
     ffi.offsetof("headgate_rights", "fd") + ffi.sizeof("int"), SOL_SOCKET, SCM_RIGHTS)
@@ -43,6 +44,7 @@ local epoll_fd = 0
 -- nginx does not expose its epoll descriptor, so try descriptors until epoll_ctl accepts one, and remember it.
 function _M.unwatch(fd)
     for candidate = epoll_fd, MAX_EPOLL_FD do
+        -- ENOENT also proves that the candidate is an epoll instance: it just was not watching the socket.
         if C.epoll_ctl(candidate, EPOLL_CTL_DEL, fd, nil) == 0 or ffi.errno() == ENOENT then
             epoll_fd = candidate
             return true

@@ -31,6 +31,7 @@ function _M.new(deps)
     local last_logged_at = 0
 
     local function handle_bad_request()
+        -- The preface can only be the first request of a connection that does not speak HTTP/2 yet.
         if var.connection_requests == "1" and (var.request or ""):sub(1, #PREFACE_START) == PREFACE_START
             and (var.http2 or "") == "" then
             return ngx.exec("@headgate_h2c")
@@ -39,6 +40,7 @@ function _M.new(deps)
     end
 
     local function route_or_detect_h2c(scheme)
+        -- nginx runs this phase again for the error page of a bad request. The status is then already 400.
         if status() == BAD_REQUEST then
             return handle_bad_request()
         end
@@ -48,6 +50,7 @@ function _M.new(deps)
     local function switch_to_h2c(proxy_protocol)
         local _ = var.server_addr -- makes nginx look up the local address while it still has the socket
         local err = connection.restart(proxy_protocol and proxy_header(var) or "", ngx.sleep)
+        -- Log at most once a second.
         if err and last_logged_at ~= ngx.time() then
             last_logged_at = ngx.time()
             ngx.log(ngx.ERR, "HTTP/2 without TLS: ", err)

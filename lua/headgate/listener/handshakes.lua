@@ -1,5 +1,19 @@
 --- Handles TLS handshakes on Gateway API listeners. It chooses the server certificates, requests client certificates,
 -- and hands the connections of stream listeners (such as TLS passthrough) to the separate stream process.
+--
+-- A `port` describes one local address and port number. These fields are used here:
+--   class   the Ingress class for which the address is reserved; such a port has no listeners
+--   shared  true if Ingresses are served there too
+--   tls     true if its listeners expect TLS
+--   stream  true if it has stream listeners
+--
+-- A `listener` has these fields:
+--   certificates  a list of {certificate (the ID), names, algorithm, only}
+--   authorities   the ID of the CAs that verify client certificates, or nil
+--   optional      true if clients without a valid certificate are accepted too
+--   closed        true if the listener is invalid; it serves nothing, but still reserves its hostname
+--   stream        true if the stream process serves its connections
+--   waiting       the hostnames that wait for their first ACME certificate
 local normalize_name = require("headgate.http.text").server_name
 
 local gsub = string.gsub
@@ -18,21 +32,23 @@ end
 --   2. The listener's own certificates that cover the name.
 --   3. All of the listener's own certificates.
 local function select_certificates(certificates, name)
-    local found, listener_certificates, wildcard = {}, {}, wildcard_of(name)
-    local chosen
+    local covering, listener_certificates, wildcard = {}, {}, wildcard_of(name)
+    local assigned_to_wildcard
     for _, candidate in ipairs(certificates) do
         for _, covered_name in ipairs(candidate.names) do
             if candidate.only and covered_name == name then
                 return { candidate }
             elseif candidate.only and covered_name == wildcard then
-                chosen = candidate
+                assigned_to_wildcard = candidate
             elseif covered_name == name or covered_name == wildcard then
-                found[#found + 1] = candidate
+                covering[#covering + 1] = candidate
             end
         end
-        listener_certificates[#listener_certificates + 1] = not candidate.only and candidate or nil
+        if not candidate.only then
+            listener_certificates[#listener_certificates + 1] = candidate
+        end
     end
-    return chosen and { chosen } or found[1] and found or listener_certificates
+    return assigned_to_wildcard and { assigned_to_wildcard } or covering[1] and covering or listener_certificates
 end
 
 --- Report whether a name waits for its first certificate from ACME. Its handshake then goes on with
@@ -78,7 +94,7 @@ function _M.new(deps)
             return port
         end
         local listener = port and port.tls and listeners:choose(port, name)
-        -- On a port that is shared with Ingresses, clients without SNI get the Ingresses' default certificate.
+        -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI.
         if not port or port.shared and (not listener or name == "") then
             return nil
         end
@@ -90,6 +106,7 @@ function _M.new(deps)
         local set_by_algorithm = {}
         for _, candidate in ipairs(select_certificates(listener.certificates, name)) do
             local found = not set_by_algorithm[candidate.algorithm] and deps.parsed(candidate.certificate, deps.state:stamp())
+            -- Before setting the first certificate, remove the certificate from nginx.conf.
             if found and (next(set_by_algorithm) or ssl.clear_certs()) then
                 set_by_algorithm[candidate.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
             end
@@ -105,19 +122,20 @@ function _M.new(deps)
     local function certificate(ingress_handler)
         return function()
             local port, listener, name, explaining = find_listener(ssl.server_name)
-            local offered = listener and not listener.closed
+            local has_certificate = listener and not listener.closed
                 and (set_certificates(listener, name) or awaits_acme_certificate(listener, name))
+            -- `headgate explain` must be able to ask about any listener, so its handshake is never rejected.
             if explaining then
                 return
             end
             -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
             -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it.
-            local client_cas = offered and listener.authorities or nil
+            local client_cas = has_certificate and listener.authorities or nil
             if (client_cas or deps.sees_hellos) and connection.authorities() ~= client_cas then
                 return deps.reject("client-ca-unavailable")
             elseif not port or port.class then
                 return ingress_handler(port)
-            elseif not offered then
+            elseif not has_certificate then
                 return deps.reject(listener and "no-certificate" or "no-tls-listener")
             elseif client_cas and not request_client_certificate(listener) then
                 return deps.reject("client-ca-unavailable")
@@ -137,6 +155,8 @@ function _M.new(deps)
             if not port or port.class then
                 return ingress_handler(port)
             elseif listener and listener.stream or not listener and port.stream then
+                -- The stream process serves this listener. If the listener is invalid, or no listener on a stream port has the name,
+                -- the empty ID closes the connection.
                 return hand_over(listener and not listener.closed and listener.id or "")
             end
             connection.keep() -- this connection stays in nginx

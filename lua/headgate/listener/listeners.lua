@@ -6,6 +6,7 @@
 --   shared     true if Ingresses are served there too
 --   kept       listener IDs by hostname, for hostnames that an older route has won in a conflict
 --   class      the Ingress class, if the address is reserved for one
+--   only       set if a single listener gets every request, whatever its hostname
 --
 -- A `stamp` identifies the current configuration version. Cached results are dropped when it changes.
 local class_suffix = require("headgate.route.class").suffix
@@ -72,29 +73,37 @@ end
 
 --- @tparam table deps
 --   state: this worker's view of the configuration
---   has_host: function(name), reports whether exactly that hostname is configured
+--   has_host: function(name), reports whether exactly that hostname is configured. The name "" is the catch-all Ingress host,
+--     and "<hostname>/<listener ID>" is a hostname with routes on that listener.
 --   config: the settings from nginx.conf
 --   parse: ngx.ssl.parse_pem_cert
 function _M.new(deps)
-    local opened = deps.config.gateway_ports
+    local ports_in_nginx_conf = deps.config.gateway_ports
+    -- An index has these fields:
+    --   own          the set of addresses that are reserved for Gateways
+    --   numbers      numbers[port number][address] is the name of a port's object
+    --   classes      the Ingress classes with their own addresses
+    --   class_ports  the ports of those classes, by address
     local function build_index(decoded)
         local gateway_addresses = {}
         for _, address in ipairs(decoded.addresses) do
             gateway_addresses[address] = true
         end
         return {
-            own = gateway_addresses, numbers = index_ports(index_ports({}, opened), decoded.ports),
+            own = gateway_addresses, numbers = index_ports(index_ports({}, ports_in_nginx_conf), decoded.ports),
             classes = decoded.classes, class_ports = index_classes(decoded.classes),
         }
     end
     return setmetatable({
-        has_host = deps.has_host, handshakes = deps.config.authorities,
+        has_host = deps.has_host, mtls_hosts = deps.config.authorities,
+        -- Each kind() is a cache of objects from the daemon. Its get(name, stamp) converts an object with the given function.
         indexes = deps.state:kind("setting", build_index), ports = deps.state:kind("setting", build_port),
         listeners = deps.state:kind("setting", build_listener),
         authorities = deps.state:kind("setting", function(decoded) return deps.parse(decoded.pem) end),
         -- The fallback index for the ports that nginx.conf opens, as long as the daemon has sent no Gateways.
-        unpushed = #opened > 0 and build_index({ addresses = {}, ports = {} }),
-        stamp = -1, index = false, chosen = {}, choices = 0,
+        fallback_index = #ports_in_nginx_conf > 0 and build_index({ addresses = {}, ports = {} }),
+        -- The cache holds two kinds of results: cache[socket address] is a port, and cache[port][hostname] is a listener.
+        stamp = -1, index = false, cache = {}, cache_size = 0,
     }, mt)
 end
 
@@ -102,8 +111,8 @@ end
 -- Call the methods that take no stamp only after this has returned a true value.
 function _M:in_use(stamp)
     if self.stamp ~= stamp then
-        self.stamp, self.index = stamp, self.indexes:get("ports", stamp) or self.unpushed
-        self.chosen, self.choices = {}, 0
+        self.stamp, self.index = stamp, self.indexes:get("ports", stamp) or self.fallback_index
+        self.cache, self.cache_size = {}, 0
     end
     return self.index
 end
@@ -114,7 +123,7 @@ end
 
 --- Report whether nginx listens on this port on all addresses only because a Gateway needs it.
 local function opened_for_gateways(self, address, number)
-    local addresses = self.unpushed and self.unpushed.numbers[number]
+    local addresses = self.fallback_index and self.fallback_index.numbers[number]
     return addresses and addresses[wildcard_address(address)]
 end
 
@@ -128,6 +137,7 @@ function _M:port(address, number)
     local addresses = self.index.numbers[number]
     local name = addresses and addresses[address]
     if not name then
+        -- A Gateway's own address never falls back to the listeners on the wildcard address.
         if self.index.own[address] then
             return CLOSED
         end
@@ -136,11 +146,12 @@ function _M:port(address, number)
     return name and (self.ports:get(name, self.stamp) or CLOSED)
 end
 
+-- Count a new cache entry. A full cache is emptied, because clients can send any number of different hostnames.
 local function reserve_cache_slot(self)
-    if self.choices >= MAX_CACHED_RESULTS then
-        self.chosen, self.choices = {}, 0
+    if self.cache_size >= MAX_CACHED_RESULTS then
+        self.cache, self.cache_size = {}, 0
     end
-    self.choices = self.choices + 1
+    self.cache_size = self.cache_size + 1
 end
 
 --- Look up a port through a cache, so that requests need not convert their local address to text.
@@ -151,11 +162,11 @@ function _M:port_at(destination, find_port)
     if not destination then
         return find_port()
     end
-    local port = self.chosen[destination]
+    local port = self.cache[destination]
     if port == nil then
         reserve_cache_slot(self)
         port = find_port() or false
-        self.chosen[destination] = port
+        self.cache[destination] = port
     end
     return port
 end
@@ -169,39 +180,43 @@ local function most_specific(name, try)
     return found
 end
 
---- Report whether an Ingress serves the hostname. self.handshakes holds the hostnames with client certificate checks from nginx.conf,
+--- Report whether an Ingress serves the hostname. self.mtls_hosts holds the hostnames with client certificate checks from nginx.conf,
 -- which may be known before the daemon has sent their routes.
 local function is_ingress_host(self, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     return self.has_host(name) or self.has_host(wildcard)
-        or self.handshakes[name] or self.handshakes[wildcard]
+        or self.mtls_hosts[name] or self.mtls_hosts[wildcard]
 end
 
 --- Return the ID of the listener whose older route has won the hostname, unless another object has a more specific hostname.
 local function find_conflict_winner(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     local nearest = most_specific(name, function(candidate)
+        -- The wildcard of an Ingress covers only one label, whereas the wildcard of a listener covers any number.
         local ingress = port.shared and (candidate == name or candidate == wildcard) and self.has_host(candidate)
         return (port.kept[candidate] or port.listeners[candidate] or ingress) and candidate
     end)
     return port.kept[nearest or ""]
 end
 
+-- Return the ID of the listener for a hostname, or nil or false if there is none. The precedence is: the winner of a conflict,
+-- an Ingress with the hostname, the listener with the most specific hostname, and the listener without a hostname.
 local function find_listener_id(self, port, name)
-    local kept = port.kept and find_conflict_winner(self, port, name)
-    if kept then
-        return kept
+    local winner = port.kept and find_conflict_winner(self, port, name)
+    if winner then
+        return winner
     end
-    local named, catch_all = name ~= "", port.listeners[""]
-    if named and port.shared and is_ingress_host(self, name) then
+    local has_name, catch_all = name ~= "", port.listeners[""]
+    if has_name and port.shared and is_ingress_host(self, name) then
         return nil
     end
-    local id = named and most_specific(name, function(candidate) return port.listeners[candidate] end)
+    local id = has_name and most_specific(name, function(candidate) return port.listeners[candidate] end)
+    -- The result is final, unless it is the catch-all listener and a catch-all Ingress competes with it.
     if id or not catch_all or not port.shared or not self.has_host("") then
         return id or catch_all
     end
     -- Both an Ingress and a listener are catch-alls. The listener gets only the hostnames for which it has a route.
-    return named and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
+    return has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
         and catch_all
 end
 
@@ -209,10 +224,11 @@ local function find_and_cache_listener(self, port, name)
     reserve_cache_slot(self)
     -- A name with a leading "*" or a slash could match an internal key, so treat it as no name.
     local id = find_listener_id(self, port, (byte(name) == STAR or find(name, "/", 1, true)) and "" or name)
+    -- If the listener's object is missing, fail closed: a listener that is marked `closed` rejects all traffic.
     local listener = id and (self.listeners:get("listener/" .. id, self.stamp)
         or { id = id, closed = true }) or false
-    local chosen = self.chosen[port] or {}
-    self.chosen[port], chosen[name] = chosen, listener
+    local listeners_by_name = self.cache[port] or {}
+    self.cache[port], listeners_by_name[name] = listeners_by_name, listener
     return listener
 end
 
@@ -221,11 +237,12 @@ end
 -- @tparam string name in lower case
 -- @treturn table|false the listener; false if there is none, or the name belongs to an Ingress
 function _M:choose(port, name)
+    -- Share one cache entry if the name makes no difference, or is too long to be a hostname.
     if port.only or #name > MAX_NAME_BYTES then
         name = ""
     end
-    local chosen = self.chosen[port]
-    local listener = chosen and chosen[name]
+    local listeners_by_name = self.cache[port]
+    local listener = listeners_by_name and listeners_by_name[name]
     if listener == nil then
         listener = find_and_cache_listener(self, port, name)
     end
@@ -240,6 +257,7 @@ function _M:covering(name, stamp)
         return NONE
     end
     local names = { "" }
+    -- The callback returns nothing, so it is called for every candidate.
     most_specific(name, function(candidate) names[#names + 1] = candidate end)
     local ids = {}
     for _, addresses in pairs(self.index.numbers) do
@@ -273,6 +291,7 @@ function _M:withholds(port, name, stamp)
     end
     for _, class in ipairs(self:classes(stamp)) do
         if self.has_host(name .. class_suffix(class.name)) then
+            -- The name is also served here if an ordinary Ingress has it, or if a listener of this port covers it.
             local served_here = (not port or port.shared) and self.has_host(name)
                 or port and self:choose(port, name)
             return not served_here

@@ -61,7 +61,7 @@ local function node_for(self, key)
         self.count = self.count + 1
         node = { key = key }
     else
-        node = self.head.before
+        node = self.head.before -- the least recently used node
         unlink(node)
         self.nodes[node.key] = nil
         self.release(node.value, node.key)

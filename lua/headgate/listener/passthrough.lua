@@ -15,12 +15,13 @@ local LISTENER_PREFIX = "@"
 
 --- Wrap a handshake message in TLS records again. The record boundaries may differ from the client's, because TLS does not verify them.
 local function to_tls_records(message)
-    local all = ""
-    for at = 1, #message, MAX_RECORD do
-        local part = sub(message, at, at + MAX_RECORD - 1)
-        all = all .. HANDSHAKE_RECORD .. char(math.floor(#part / 256), #part % 256) .. part
+    local records = ""
+    for offset = 1, #message, MAX_RECORD do
+        local part = sub(message, offset, offset + MAX_RECORD - 1)
+        -- The two bytes after the record's type and version are its length, in big-endian order.
+        records = records .. HANDSHAKE_RECORD .. char(math.floor(#part / 256), #part % 256) .. part
     end
-    return all
+    return records
 end
 
 --- Report whether a request for a passthrough host arrived on a TLS connection for another name. Browsers reuse a connection
@@ -39,6 +40,7 @@ local function new_connection_sender(deps)
 
     --- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
+        -- Stop OpenSSL from reading past the ClientHello on future connections. The stream process would miss those bytes.
         handshake.read_hellos_alone(ssl)
         local fd = handshake.socket(ssl)
         if not fd then
@@ -52,6 +54,7 @@ local function new_connection_sender(deps)
             return err
         end
         local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. to_tls_records(hello)
+        -- Discard OpenSSL's output, so that the client gets no TLS alert when nginx aborts its handshake.
         handshake.mute(ssl)
         return descriptor.give(deps.socket, fd, message)
     end
@@ -62,6 +65,7 @@ local function new_connection_sender(deps)
         if ssl then
             err = hand_over(ssl, recipient)
         end
+        -- Log at most once a second.
         if err and last_logged_at ~= ngx.time() then
             last_logged_at = ngx.time()
             ngx.log(ngx.ERR, "ssl-passthrough for ", recipient, ": ", err)
@@ -70,6 +74,7 @@ local function new_connection_sender(deps)
     end
 end
 
+-- Exported for ACME, which passes TLS-ALPN-01 connections to the daemon in the same way.
 _M.giver = new_connection_sender
 
 --- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
@@ -99,6 +104,7 @@ function _M.new(deps)
     return function(port)
         local ssl = handshake.current()
         if ssl then
+            -- This affects future connections, so do it even if this connection stays in nginx.
             handshake.read_hellos_alone(ssl)
         end
         local name = normalize_name(server_name())
@@ -106,6 +112,7 @@ function _M.new(deps)
             name = ""
         end
         local host = deps.router:in_class(port and port.class):host(name, deps.state:stamp())
+        -- may_pass_through stops a wildcard host from taking over the dashboard's hostname.
         if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
             return send_connection(host.id or host.name)
         end

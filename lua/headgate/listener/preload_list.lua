@@ -12,8 +12,8 @@ local MAX_BYTES = 48 * 1024
 -- Keys in the shared dict. The IDs are stored as one string, such as "\nshop/tls\nblog/tls\n".
 local IDS_KEY, COUNT_KEY, VERSION_KEY = "preload/ids", "preload/count", "preload/version"
 
-local function certificate_of(pointer)
-    return pointer:sub(1, #"cert/") == "cert/" and pointer:sub(#"cert/" + 1) or nil
+local function certificate_id_of(object_key)
+    return object_key:sub(1, #"cert/") == "cert/" and object_key:sub(#"cert/" + 1) or nil
 end
 
 local function store(meta, ids, count_change)
@@ -23,9 +23,9 @@ local function store(meta, ids, count_change)
 end
 
 --- Note that an object was created or changed. Objects other than certificates are ignored.
--- @tparam string pointer the object's key, such as "cert/shop/tls"
-function _M.add(meta, pointer)
-    local id = certificate_of(pointer)
+-- @tparam string object_key the object's key, such as "cert/shop/tls"
+function _M.add(meta, object_key)
+    local id = certificate_id_of(object_key)
     if not id then
         return
     end
@@ -39,8 +39,8 @@ function _M.add(meta, pointer)
 end
 
 --- Note that an object was deleted. The next certificate that is pushed can take its place.
-function _M.remove(meta, pointer)
-    local id = certificate_of(pointer)
+function _M.remove(meta, object_key)
+    local id = certificate_id_of(object_key)
     local ids = id and meta:get(IDS_KEY)
     if not ids then
         return
@@ -54,6 +54,7 @@ end
 
 --- Build the list from the state dict if it is missing, which happens after an upgrade from release 0.4. The master process calls this.
 function _M.ensure(meta, state)
+    -- safe_add succeeds only if the key does not exist yet. get_keys(0) returns all keys.
     if meta:safe_add(VERSION_KEY, 0) then
         for _, key in ipairs(state:get_keys(0)) do
             _M.add(meta, key)

@@ -1,6 +1,15 @@
 --- Wraps a router so that the host lookup depends on the address and port that the client connected to.
 -- They select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
-local CLOSED = require("headgate.listener.listeners").CLOSED
+--
+-- These fields of ports and listeners (listeners.lua) are used here:
+--   port.class            the Ingress class for which the address is reserved
+--   port.shared           true if Ingresses are served on the port too
+--   port.tls              true if the port's listeners expect TLS
+--   listener.authorities  the ID of the CAs that verify client certificates, or nil
+--   listener.optional     true if clients without a valid certificate are accepted too
+--   listener.stream       true if the listener serves TLSRoutes instead of HTTP
+--   listener.closed       true if the listener is invalid and serves nothing
+local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").CLOSED
 local normalize_name = require("headgate.http.text").server_name
 
 local byte = string.byte
@@ -50,8 +59,12 @@ function _M.router(deps)
 
     -- If the listener requires a client certificate, it must be valid for the listener's current CAs, which may have changed.
     local function client_certificate_ok(listener)
-        return not listener or not listener.authorities or listener.optional or deps.unverified
-            or get("ssl_client_verify") == "SUCCESS"
+        local is_required = listener and listener.authorities and not listener.optional and not deps.unverified
+        if not is_required then
+            return true
+        end
+        -- connection.authorities() identifies the CAs that were used in the handshake.
+        return get("ssl_client_verify") == "SUCCESS"
             and (connection.authorities() == listener.authorities
                 or connection.verify_again(listener.authorities, listeners:authorities_of(listener)))
     end
@@ -75,6 +88,7 @@ function _M.router(deps)
         end
     end
 
+    -- Return four values: the host, true if the host exists but could not be loaded, and the two extra values described above.
     local function host(_, name, stamp)
         local port = listeners:in_use(stamp) and listeners:port_at(destination(), find_port)
         if not port then
@@ -85,7 +99,7 @@ function _M.router(deps)
         local listener = listeners:choose(port, name)
         if port.shared and not listener then
             return router:host(name, stamp)
-        elseif port == CLOSED then
+        elseif port == PORT_WITHOUT_LISTENER then
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "no Gateway has a listener on this address and port"
         elseif port.tls then
             local status, reason = check_handshake(port, listener, name)

@@ -5,6 +5,7 @@ local random = require "headgate.ffi.random"
 
 local _M = {}
 
+-- A ticket key starts with its name, by which a ticket refers to the key that encrypted it.
 local KEY_BYTES, NAME_BYTES = 80, 16
 -- Keys in the shared dict. The version increases whenever a ticket key is added.
 local OWN_KEY, VERSION_KEY, PREFIX = "own ticket key", "version of the ticket keys", "ticket key "
@@ -49,7 +50,9 @@ function _M.before_hello(next_handler, deps)
     local rotation = math.max(MIN_ROTATION_SECONDS, deps.seconds / 2)
 
     local function refresh_keys()
+        -- The own key expires after each rotation period. The first worker whose safe_add succeeds provides the next key.
         if not dict:get(OWN_KEY) then
+            -- A key must outlive its last ticket, which a worker may issue up to REFRESH_SECONDS after the rotation.
             local fresh, seconds = random.bytes(KEY_BYTES), rotation + REFRESH_SECONDS + deps.seconds
             if dict:safe_add(OWN_KEY, fresh, rotation) then
                 _M.store(dict, fresh, seconds)
@@ -57,7 +60,7 @@ function _M.before_hello(next_handler, deps)
             end
         end
         version, refresh_at = dict:get(VERSION_KEY), deps.now() + REFRESH_SECONDS
-        -- The first key in the list encrypts new tickets.
+        -- The first key in the list encrypts new tickets. If the dict has no own key, this worker uses a temporary key.
         local list = { dict:get(OWN_KEY) or random.bytes(KEY_BYTES) }
         for key in pairs(_M.all(dict)) do
             list[#list + 1] = key

@@ -15,10 +15,12 @@ local exceptions = require "headgate.pdk.exceptions"
 --- The owner numbers must match filter.Owner in Go. The Gateway is 2 and the ListenerSet is 3.
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
+-- The end of every list of steps. A step has an owner, a position in the running order, a function run(r), and the next step.
 local PASSED = { owner = math.huge, position = math.huge }
 _M.PASSED = PASSED
 
 local function check_address_list(_, r)
+    -- r:admitted() looks up the client IP in the route's allow-list. It returns nil if the list has not been loaded.
     local admitted = r:admitted()
     if admitted == nil then
         return r:answer(503, "not-loaded")
@@ -33,6 +35,7 @@ local function limit_once(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
         if r.is_page then
+            -- r.earlier_step is the step that the request had reached before the restart.
             local passed_before = r.earlier_step and r.earlier_step.position > position
             if passed_before or not filter.of_policy then
                 return false
@@ -48,6 +51,7 @@ local function add_hooks(step, filters, name)
         local hook = filter.owner == step.owner and filter.hooks[name]
         if hook then
             hook = name == "limit" and limit_once(filter, step.position) or hook
+            -- chain returns a function that calls the earlier hooks and then this hook, until a hook responds.
             step.run = chain(step.run, hook, filter.conf)
         end
     end
@@ -59,6 +63,7 @@ end
 -- @treturn table the first step
 function _M.build(filters, list_owner)
     local first = PASSED
+    -- Build the list from its end, by putting each step in front. Steps without hooks are left out.
     for owner = _M.ROUTE, _M.CONFIGURATION, -1 do
         local limits = { owner = owner, position = 2 * owner }
         add_hooks(limits, filters, "prepare")
@@ -83,12 +88,15 @@ end
 --- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
 -- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
 function _M.decide_exemption(entry, r)
+    -- entry holds a policy's name and its `except` list. lost_by_rewrite is true if only the route's rewrite prevents a match.
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then
         r.exemptions = r.exemptions or {}
         r.exemptions[entry.policy] = exception
+        -- For an exemption by path, record the path that the backend will receive. The first such exemption sets it.
         r.exempt_path = r.exempt_path or exception.path and exceptions.planned_target(r)
         if exception.host then
+            -- The exemption is only for this hostname, so X-Forwarded-Host must not name another host of this gateway.
             r:pin_host()
         end
         if r.explaining then
@@ -115,6 +123,7 @@ end
 --- Run the checks of all owners up to last_owner.
 -- @treturn boolean true if a check has responded to the request
 function _M.run(r, last_owner)
+    -- The plan is the compiled form of the route's filters. Its first_step is the result of build().
     local plan = r.route.plan
     if plan.decide_exemptions then
         plan.decide_exemptions(r)

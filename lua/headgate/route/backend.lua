@@ -1,7 +1,15 @@
 --- Sends a request that has passed its access checks to a backend of its route. This module picks the upstream (a Service port),
 -- applies the limits on bodies and on concurrent requests, and prepares the headers. upstream/balancer.lua later picks the endpoint.
 --
--- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters.
+-- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters. Other tables and their fields:
+--   route.profile             the named nginx location that serves the route, or nil for "location /"
+--   route.policy              the route's settings for the balancer, such as timeouts, encoded as a string
+--   upstream.count            the number of endpoints (peers)
+--   upstream.outside          true if the backend is outside the cluster
+--   upstream.runtime.bounded  true if the upstream has any concurrency limit
+--   handover                  passes values to later nginx phases; upstream() is nil until the request has been dispatched
+--
+-- The variable $headgate_peer is ADMITTED while a request holds a concurrency slot but has no endpoint yet.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").OF_TUNNEL
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
@@ -13,7 +21,8 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
---- Must the connection to the peer be closed after the request that was just admitted?
+--- Report whether the connection to the endpoint must be closed after this request. That is the case if the upstream limits its
+-- connections, and this worker would otherwise keep more than its share open.
 local function is_single_use(runtime)
     return runtime.limited and runtime:exceeds_keepalive_share()
 end
@@ -46,10 +55,13 @@ function _M.new(context, deps)
     local handover = context.handover
     local metrics = context.metrics
     local respond = context.responses.answer
+    -- reject_unavailable responds with 503 and returns true. On a route with a cache, it sets r.cache_only and returns false
+    -- instead, so that a cached response can still be served.
     local reject_unavailable = context.responses.lack_backend
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write
+    -- nil if load shedding is off.
     local has_room = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
     local rewrite_target = deps.rewrite_target
@@ -62,6 +74,7 @@ function _M.new(context, deps)
     --- Add a hop to the CDN-Loop header. A backend outside the cluster might send the request back to this gateway.
     -- @treturn boolean false if the request has already looped too often
     local function count_hop()
+        -- $hg_loop is the next value of the header. nginx.conf makes it empty after five passes through headgate.
         local loop_header = get("hg_loop")
         if loop_header == "" then
             return false
@@ -73,7 +86,7 @@ function _M.new(context, deps)
     --- Wait for a free slot if the upstream has a concurrency limit. If X-Accel-Redirect has restarted the request,
     -- first release the slot of its previous backend request.
     local function wait_for_admission(upstream)
-        if peers.any_counted then
+        if peers.any_counted then -- false as long as no upstream counts its requests in progress
             peers:finished(handover.upstream() or "", 0, get)
             var.headgate_peer = ""
         end
@@ -101,12 +114,13 @@ function _M.new(context, deps)
     -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
     -- @treturn boolean true if the header was set
     local function announce_close(r)
+        -- Keep a Connection header that has already been chosen, for example for a WebSocket upgrade.
         if get("headgate_connection") ~= "" then
             return false
         end
         var.headgate_connection = "close"
         if r then
-            r.connection = true
+            r.connection = true -- tells request_head.lua that the header was set explicitly
         end
         return true
     end
@@ -115,6 +129,7 @@ function _M.new(context, deps)
     -- A request with filters is already in the right nginx location.
     function self.forward(host, route, captures, path, scheme, stamp, r)
         local length = body_length() -- -1 if unknown
+        -- Bodies up to route.inline bytes can be served from "location /". Larger bodies need the route's own location.
         if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
             route = for_large_body(route)
         end
@@ -123,12 +138,13 @@ function _M.new(context, deps)
             return reasons.exit(ngx, 413, "body-too-large")
         end
 
-        -- Find the upstream.
+        -- Find the upstream: a filter's choice, the route's only backend, or a weighted random choice among several backends.
         local upstream_id = r and r.backend or route.backend
             or split.pick(route.backends, route.bounds, deps.random)
         local upstream = upstreams:get(upstream_id, stamp)
         -- Since the route was matched, the daemon may have given it another upstream and deleted the old upstream.
         if not upstream and r then
+            -- The filters have already run, so use the deleted upstream's last state, except in a dry run by `headgate explain`.
             upstream = not r.explaining and upstreams:last(upstream_id)
         elseif not upstream then
             state:refresh() -- a push notifies the other workers only when it is complete
@@ -155,6 +171,7 @@ function _M.new(context, deps)
             if uploads and not r then
                 location_copy = uploads.choose_copy(host, route, length)
             end
+            -- A streamed body counts towards the limit on concurrent uploads. A buffered body needs disk space.
             local streamed = location_copy or config.streaming[route.profile or ""]
             if streamed and uploads and not uploads.admit_streamed(route, length) then
                 return respond(503, "overloaded", OVERLOAD_RETRY, r)
@@ -173,6 +190,7 @@ function _M.new(context, deps)
         end
 
         -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
+        -- r.keeps_path is set if a configuration snippet has already decided the path.
         local target = route.rewrite and not (r and r.keeps_path)
             and rewrite_target(route, captures, path) or nil
         local single_use = is_single_use(upstream.runtime)
@@ -180,10 +198,13 @@ function _M.new(context, deps)
         -- A "usual" request has no header that needs extra work, such as Upgrade; see request_head.lua.
         local usual = r and r.usual
         if not r then
+            -- Remove forwarding headers that the client may have forged. The argument is true if nginx.conf already clears the
+            -- well-known headers. It does not behind a trusted proxy (scheme "forwarded"), or in the profiles in own_headers.
             usual = remove_forged(scheme ~= "forwarded" and not own_headers[route.profile or ""])
             set_request_id()
             write_head(not closes and usual)
         end
+        -- Count a protocol upgrade, such as a WebSocket, but only when the request is dispatched for the first time.
         if metrics and not usual and not handover.upstream() then
             metrics:opened()
         end
@@ -193,6 +214,7 @@ function _M.new(context, deps)
         local policy = route.policy
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
         if host.listener then
+            -- If the user has set a timeout, only event streams are extended. Otherwise, all responses without a Content-Length are.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             if not usual and (get("headgate_upgrade") or "") ~= "" then
                 policy = TUNNEL_POLICY_PREFIX .. (policy or "")
@@ -208,6 +230,7 @@ function _M.new(context, deps)
         if not upstream or upstream.count == 0 or upstream.outside and not count_hop() then
             return false
         end
+        -- If the request has already been sent to a backend, end that attempt and release its slot.
         if r.forwarded then
             peers:finished(handover.upstream(), r.status, get)
             var.headgate_peer = ""
@@ -216,6 +239,7 @@ function _M.new(context, deps)
         if not wait_for_admission(upstream) then
             return false
         end
+        -- The empty route and the nil policy keep the original route's settings from applying.
         dispatch({}, upstream, upstream_id, target, r, nil, is_single_use(upstream.runtime))
         return true
     end
