@@ -31,11 +31,15 @@ local BANK_SIZE = COUNTERS * BANK_SLOTS
 local RECORD_BYTES = 128
 -- The dict keys for the pages' addresses. Each key describes the layout, because another release may use a different layout.
 local BASE_PAGE, EXTENSION_PAGE = "page/2/256/32768", "extension/1/2048/32768"
--- The 32-bit fields at the start of the base page.
+-- The indexes of the 32-bit fields at the start of the base page (self.head). USED_SLOTS and USED_EXTENSION_SLOTS count the slots of
+-- each page that were ever in use. The other four hold single numbers that all workers share; see events(), stamp(), losses() and
+-- load() at the end of this file.
 local EVENTS, USED_SLOTS, STAMP, LOSSES, LOAD = 0, 1, 2, 3, 4
 local USED_EXTENSION_SLOTS = 10
 local HEAD_FIELDS = 16
 local UINT32_RANGE = 2 ^ 32
+-- The base page holds the head fields, the time of each counter's last lookup, and the first bank. The extension page holds the
+-- records and the other banks.
 local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + BANK_SIZE)
 local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * BANK_SIZE * (BANKS - 1)
 local KEY_TTL_SECONDS = 600
@@ -43,18 +47,19 @@ local KEY_TTL_SECONDS = 600
 local REUSE_DELAY_SECONDS = 60
 -- How many counters are examined in the search for a reusable one.
 local PROBES = 64
+-- The TTL of the keys that act as locks while a worker takes over a dead worker's slot or an expired counter.
 local TAKE_OVER_SECONDS = 10
 
 --- Find a page that an earlier load of the configuration has mapped, or map it.
-local function map_page(home, key, bytes)
-    local address = home:get(key)
+local function map_page(lossless_dict, key, bytes)
+    local address = lossless_dict:get(key)
     if not address then
         local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0)
         address = tonumber(cast("intptr_t", page))
         if address == -1 then
             return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
         end
-        local ok, err = home:safe_set(key, address)
+        local ok, err = lossless_dict:safe_set(key, address)
         if not ok then
             return nil, err
         end
@@ -91,8 +96,9 @@ function _M.open(deps)
     end
     return setmetatable({
         dict = deps.dict, home = deps.home, now = deps.now, random = deps.random,
-        head = head, seen = head + HEAD_FIELDS, banks = banks, records = extension,
-        slot = nil,
+        head = head, banks = banks, records = extension,
+        last_lookup = head + HEAD_FIELDS, -- for each counter, when any worker last called find() for its key
+        slot = nil, -- this worker's slot, once it has claimed one
         unpublished = {}, -- this worker's parts, by counter, while it has no slot
     }, mt)
 end
@@ -102,6 +108,7 @@ local function parts_of(self, slot)
     return self.banks[math.floor(slot / BANK_SLOTS)] + slot % BANK_SLOTS
 end
 
+-- Set a slot's part of every counter to 0. LOSSES tells the other workers that counts have vanished.
 local function clear_slot(self, slot)
     local counters = math.min(self.home:get("cells") or 0, COUNTERS)
     local parts = parts_of(self, slot)
@@ -171,8 +178,8 @@ function _M:ensure_slot()
     if not self.slot and not take_free_slot(self) then
         return false
     end
-    -- No lock protects the number of used slots. A write may have replaced the higher number of a
-    -- worker that started at the same moment, so each write is followed by a look at higher slots.
+    -- No lock protects the number of used slots, so this worker may overwrite a higher number from a worker that starts at the same
+    -- moment. After each write, check whether higher slots have an owner, and include them too.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.home:get("slot/" .. highest + 1) do
@@ -191,6 +198,8 @@ end
 function _M:reap(pid, alive)
     for slot = 0, math.max(self:slots(), BANK_SLOTS) - 1 do
         local owner = self.home:get("slot/" .. slot)
+        -- A slot is abandoned if its owner is not running. It is also abandoned if it has this worker's PID but is not this worker's
+        -- slot: the kernel has then reused the PID of a dead worker.
         if owner and (owner == pid and self.slot ~= slot or not alive(owner))
             and take_over(self, slot, owner, pid) then
             self.home:delete("slot/" .. slot)
@@ -223,7 +232,7 @@ local function sum_of_bank(bank, counter, slots)
     return sum
 end
 
---- The sum of all workers.
+--- Return the value of a counter: the sum of the parts of all workers.
 function _M:sum(counter)
     local sum = sum_of_bank(self.banks[0], counter, self.head[USED_SLOTS])
     local extension_slots = self.head[USED_EXTENSION_SLOTS]
@@ -231,6 +240,7 @@ function _M:sum(counter)
         sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, BANK_SLOTS))
         extension_slots = extension_slots - BANK_SLOTS
     end
+    -- A worker without a slot has no part in shared memory, so it adds its own count here.
     return self.slot and sum or sum + (self.unpublished[counter] or 0)
 end
 
@@ -253,10 +263,12 @@ local function allocate_counter(self, now)
     if next_counter and next_counter <= COUNTERS then
         return next_counter - 1
     end
+    -- All counters have been assigned before. Examine a few of them, from a random position on.
     local start = self.random(COUNTERS)
     for i = 0, PROBES - 1 do
         local counter = (start + i) % COUNTERS
-        if self.seen[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now and self:sum(counter) == 0
+        -- Reuse a counter only if its key has expired, no worker still counts in it, and this worker wins the lock for it.
+        if self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now and self:sum(counter) == 0
             and self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS) then
             ffi.fill(self:record(counter), RECORD_BYTES)
             return counter
@@ -276,7 +288,7 @@ function _M:find(key)
     local name, now = "cell/" .. key, math.floor(self.now())
     local counter = self.dict:get(name)
     if counter then
-        self.seen[counter] = now
+        self.last_lookup[counter] = now
         self.dict:expire(name, KEY_TTL_SECONDS)
         return counter
     end
@@ -287,12 +299,12 @@ function _M:find(key)
     if not counter then
         return nil
     end
-    self.seen[counter] = now
+    self.last_lookup[counter] = now
     if self.dict:safe_add(name, counter, KEY_TTL_SECONDS) then
         return counter
     end
-    -- Another worker was faster, or the dict is full.
-    self.seen[counter] = 0
+    -- Another worker was faster, or the dict is full. Mark the unused counter as expired, so that it can be reused.
+    self.last_lookup[counter] = 0
     return self.dict:get(name)
 end
 

@@ -16,6 +16,7 @@ local BYTES = ffi.typeof("unsigned char *")
 
 --- Return the shared memory zone of a dict, or nil if it is not a real nginx dict, such as a fake in a test.
 local function zone_of(dict)
+    -- lua-nginx-module keeps the handle of the zone at index 1 of the dict's table.
     return type(dict[1]) == "userdata" and C.ngx_http_lua_ffi_shdict_udata_to_zone(dict[1]) or nil
 end
 
@@ -24,6 +25,7 @@ end
 -- @treturn number|nil the size of the value; nil if the key has no string value
 local function read(zone, key, destination, size)
     buffer[0], length[0] = ffi.cast(BYTES, destination), size
+    -- The last four arguments are the user flags, get_stale, is_stale and the error message. The result 0 means success.
     if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, value_type, buffer, length, number, unused, 0,
         unused, message) ~= 0 or value_type[0] ~= STRING then
         return nil
@@ -56,6 +58,7 @@ function _M.append(dict, key, out)
         out:put(text or "")
         return text ~= nil
     end
+    -- Read directly into the buffer's free space. If the value does not fit, copy it from the memory that nginx has allocated.
     local destination, size = out:reserve(1)
     local value_size = read(zone, key, destination, size)
     if value_size and value_size > size then
@@ -75,6 +78,7 @@ local function new_store_function(method, operation)
         if not zone then
             return dict[method](dict, key, ffi.string(source, size))
         end
+        -- The three zeros are the numeric value, the TTL (never expires) and the user flags.
         if C.ngx_http_lua_ffi_shdict_store(zone, operation, key, #key, STRING,
             ffi.cast(BYTES, source), size, 0, 0, 0, message, unused) == 0 then
             return true

@@ -40,14 +40,20 @@ local LONGEST_PERIOD = 32 * 86400
 local OPEN_SECONDS, MAX_OPEN_FILES = 5, 256
 local SCAN_BYTES = 512 * 1024
 
+-- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
 local bucket, slot = new_array("headgate_quota[?]", SLOTS), ffi.new("headgate_quota")
+-- The 16-byte key that update() is working on, as four words. Words 0 and 1 identify the key in its slot. Word 2 selects the buckets.
 local key_words = ffi.new("uint32_t[4]")
 
 --- @tparam string folder is created when it is needed
 -- @tparam table|nil levels replaces LEVELS in tests
 function _M.new(folder, levels)
-    return setmetatable(
-        { folder = folder, levels = levels or LEVELS, files = {}, open = 0, since = 0 }, mt)
+    return setmetatable({
+        folder = folder, levels = levels or LEVELS,
+        files = {}, -- the open file descriptors, by file name
+        open_count = 0,
+        closed_all_at = 0, -- when open() last closed all files, in Unix seconds
+    }, mt)
 end
 
 local function errno_message(self, operation, name)
@@ -55,12 +61,13 @@ local function errno_message(self, operation, name)
     return operation .. " " .. self.folder .. "/" .. name .. ": " .. reason
 end
 
+-- Return the descriptor of a file, which is created if necessary. Returns nil and leaves errno set if that fails.
 local function open(self, name, now)
-    if math.abs(now - self.since) >= OPEN_SECONDS or self.open >= MAX_OPEN_FILES then
+    if math.abs(now - self.closed_all_at) >= OPEN_SECONDS or self.open_count >= MAX_OPEN_FILES then
         for _, fd in pairs(self.files) do
             C.headgate_quota_close(fd)
         end
-        self.files, self.open, self.since = {}, 0, now
+        self.files, self.open_count, self.closed_all_at = {}, 0, now
     end
     local fd = self.files[name]
     if not fd then
@@ -69,7 +76,7 @@ local function open(self, name, now)
         if fd < 0 then
             return nil
         end
-        self.files[name], self.open = fd, self.open + 1
+        self.files[name], self.open_count = fd, self.open_count + 1
     end
     return fd
 end
@@ -87,7 +94,7 @@ end
 -- @treturn number|nil the slot's offset in the file; nil if the file cannot be read
 -- @treturn number the key's count in this period
 -- @treturn boolean whether using the slot evicts another key
-local function find_slot(self, fd, ends, now)
+local function find_slot(self, fd, period_end, now)
     local first_bucket, best_offset, lowest_count = 0, 0, math.huge
     for _, buckets in ipairs(self.levels) do
         local offset = (first_bucket + key_words[2] % buckets) * BUCKET_BYTES
@@ -98,8 +105,10 @@ local function find_slot(self, fd, ends, now)
         for i = 0, SLOTS - 1 do
             local entry = bucket[i]
             if entry.high == key_words[0] and entry.low == key_words[1] then
-                return offset + i * SLOT_BYTES, entry.ends == ends and entry.count or 0, false
+                -- This is the key's slot. A count from another period does not apply.
+                return offset + i * SLOT_BYTES, entry.ends == period_end and entry.count or 0, false
             end
+            -- The slot is empty or belongs to another key. Unless its period is still running, it is free, which equals a count of 0.
             local count = entry.ends > now and entry.ends <= now + LONGEST_PERIOD and entry.count or 0
             if count < lowest_count then
                 best_offset, lowest_count = offset + i * SLOT_BYTES, count
@@ -113,10 +122,12 @@ local function find_slot(self, fd, ends, now)
     return best_offset, 0, lowest_count > 0
 end
 
+-- Return count + change, or false if the quota is already used up, or if a count of 0 would be decreased.
 local function add_within_quota(count, change, quota)
     return (change > 0 and count < quota.requests or change < 0 and count > 0) and count + change
 end
 
+-- Return the minimum if the count is below it, and false if the count can stay.
 local function at_least(count, minimum)
     return count < minimum and minimum
 end
@@ -131,15 +142,15 @@ local function update(self, quota, key, next_count, operand, now)
     ffi.copy(key_words, key, 16)
     local offset, count, evicts = find_slot(self, fd, quota.ends, now)
     local err = not offset and errno_message(self, "read", quota.file) or nil
-    local new = not err and next_count(count, operand, quota)
-    if new then
-        slot.high, slot.low, slot.ends, slot.count = key_words[0], key_words[1], quota.ends, new
+    local new_count = not err and next_count(count, operand, quota)
+    if new_count then
+        slot.high, slot.low, slot.ends, slot.count = key_words[0], key_words[1], quota.ends, new_count
         if C.headgate_quota_write(fd, slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
             err = errno_message(self, "write", quota.file)
         end
     end
     C.headgate_quota_flock(fd, LOCK_UN)
-    return count, err, new and evicts
+    return count, err, new_count and evicts
 end
 
 --- Add to a count. A count that has reached the quota is not increased, and a count of 0 is not decreased.

@@ -18,6 +18,7 @@ local sub = string.sub
 local _M = {}
 local mt = { __index = _M }
 
+-- A collection is the part of the cache for one kind of objects; see _M:kind().
 local collection = {}
 local collection_mt = { __index = collection }
 
@@ -34,12 +35,17 @@ local LARGE_OBJECT = 16
 --   meta      the shared dict with the revision and the number of deletes
 --   counters  see shared/counters.lua
 --   decode    function(json) returns a value, or nil and an error
---   report    records the worker's revision and unusable objects; see control/report.lua
+--   report    tells the daemon this worker's revision and which objects are unusable (control/report.lua).
+--             report:failed(pointer, err) records the error of an object, and report:fine(pointer) clears it.
 --   yield     function() lets other coroutines run
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, meta = deps.meta, counters = deps.counters, decode = deps.decode, report = deps.report,
-        yield = deps.yield, seen = 0, stamped = 0, swept = 0, collections = {}, built = 0,
+        yield = deps.yield, collections = {},
+        -- The revision and the stamp as refresh() last read them. refresh() also sets stamp_low_bits, the stamp's low 32 bits.
+        cached_revision = 0, cached_stamp = 0,
+        deletes_at_sweep = 0, -- the number of deletes when sweep() last scanned the cache
+        decoded_count = 0,
     }, mt)
 end
 
@@ -49,9 +55,12 @@ end
 --   nil, err; previous is the value that it replaces, or nil
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- values and hashes hold, by name, the last decoded value and the hash of its body; false marks
-    -- an object that was never usable. fresh holds the values that are current at the stamp. A
-    -- request reads only fresh: a table for each object would cost two more cache misses.
+    -- These fields are tables by object name:
+    --   values   the last decoded value, or false if no version of the object was ever usable
+    --   hashes   the hash of the body from which that value was built
+    --   fresh    the values that are known to be current at `stamp`
+    --   deleted  the last value of a deleted object; see collection:last()
+    -- A request reads only `fresh`. A separate table for each object would cost it two more CPU cache misses.
     local objects = setmetatable({
         state = self, prefix = kind .. "/", build = build, values = {}, hashes = {}, fresh = {},
         stamp = 0, deleted = {},
@@ -63,22 +72,23 @@ end
 --- How many objects this worker decoded so far.
 -- @treturn number
 function _M:decoded()
-    return self.built
+    return self.decoded_count
 end
 
 --- A number that grows with each commit and each delete; 0 before the first push.
 function _M:stamp()
-    if self.counters:stamp() == self.word then
-        return self.stamped
+    -- Shared memory holds only the low 32 bits of the stamp. While they are unchanged, the dict need not be read.
+    if self.counters:stamp() == self.stamp_low_bits then
+        return self.cached_stamp
     end
     self:refresh()
-    return self.stamped
+    return self.cached_stamp
 end
 
 --- The committed revision; 0 before the first push.
 function _M:committed()
-    self:stamp()
-    return self.seen
+    self:stamp() -- refreshes cached_revision if the stamp has changed
+    return self.cached_revision
 end
 
 local function read_stamp(meta)
@@ -96,13 +106,13 @@ function _M:refresh()
         if counters:stamp() ~= stamp % UINT32_RANGE then
             counters:set_stamp(stamp)
         end
-        -- Another worker may have published a later stamp, which was just overwritten.
+        -- The write may have replaced a later stamp from another worker. So read the dict again, until it matches the published stamp.
         published = stamp
         stamp, revision = read_stamp(meta)
     until stamp == published
-    self.stamped, self.word = stamp, stamp % UINT32_RANGE
-    if revision ~= self.seen then
-        self.seen = revision
+    self.cached_stamp, self.stamp_low_bits = stamp, stamp % UINT32_RANGE
+    if revision ~= self.cached_revision then
+        self.cached_revision = revision
         self.report.revision = revision
         self.report:write()
     end
@@ -132,8 +142,10 @@ local function body_of(dict, hash)
     return body
 end
 
---- Read the body that a pointer names. A push may drop the old body between the two reads; the
--- pointer then has a new value.
+--- Read the body that a pointer names. A push may have removed that body since the caller read the pointer. In that case, read the
+-- pointer again, for up to three attempts in total.
+-- @treturn string|nil the body
+-- @treturn string|nil the hash that the pointer has now; nil if the object was deleted
 local function read_body(dict, pointer, hash)
     for _ = 1, 3 do
         local body = body_of(dict, hash)
@@ -148,22 +160,23 @@ local function read_body(dict, pointer, hash)
     return nil, hash
 end
 
+-- Decode a body and pass it to the build function of the collection `self`. Returns the value, or nil and an error.
 local function decode(self, body, name, previous)
-    self.state.built = self.state.built + 1
+    self.state.decoded_count = self.state.decoded_count + 1
     local decoded, err = self.state.decode(body)
     if type(decoded) ~= "table" then
         return nil, err or "not an object"
     end
     local ok, value, build_err = pcall(self.build, decoded, name, previous)
     if not ok then
-        return nil, value
+        return nil, value -- after an error, `value` is the error message
     end
     return value, build_err
 end
 
 --- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
 -- tell the versions of one object apart.
-local function digest(hash)
+local function shorten_hash(hash)
     return tonumber(sub(hash, 1, HASH_DIGITS), 16) or hash
 end
 
@@ -177,6 +190,7 @@ local function cache_value(self, name, value)
     return nil, true
 end
 
+-- Drop a deleted object from the cache, but keep its last value for collection:last().
 local function note_deleted(self, name)
     local last = self.values[name] or self.deleted[name]
     self:forget(name)
@@ -197,9 +211,10 @@ local function load(self, name, stamp)
         state.report:fine(pointer)
         return nil
     end
-    if self.hashes[name] == digest(hash) then
+    if self.hashes[name] == shorten_hash(hash) then
         return cache_value(self, name, self.values[name])
     end
+    -- The object is new to this worker, or it has changed.
     local body, value, err
     local previous_value = self.values[name] or nil
     body, hash = read_body(state.dict, pointer, hash)
@@ -220,7 +235,7 @@ local function load(self, name, stamp)
         return cache_value(self, name, previous_value or false)
     end
     state.report:fine(pointer)
-    self.hashes[name] = digest(hash)
+    self.hashes[name] = shorten_hash(hash)
     return cache_value(self, name, value)
 end
 
@@ -288,7 +303,7 @@ function collection:read(name)
     local hash = dict:get(pointer)
     local body = hash and read_body(dict, pointer, hash)
     local decoded = body and self.state.decode(body)
-    self.state.built = self.state.built + 1
+    self.state.decoded_count = self.state.decoded_count + 1
     return type(decoded) == "table" and decoded or nil
 end
 
@@ -299,12 +314,13 @@ end
 function _M:sweep()
     self:refresh()
     local deletes = self.meta:get("deletes") or 0
-    if deletes == self.swept then
+    if deletes == self.deletes_at_sweep then
         return false
     end
-    self.swept = deletes
+    self.deletes_at_sweep = deletes
     for _, objects in pairs(self.collections) do
         clear(objects.deleted)
+        -- Copy the names first, because requests may add objects to the table while the loop below yields.
         local names = {}
         for name in pairs(objects.values) do
             names[#names + 1] = name

@@ -37,14 +37,26 @@ local ERR_FULL = "the namespace has used up its share of the store"
 -- A worker records evictable entries in batches. Most buckets of rate limits have expired by then,
 -- and never cost any work in the index.
 local BATCH_SIZE = 64
--- More than one, so that the sweep keeps up with any rate of new entries.
+-- How many index items are checked for expiry whenever an entry is created. It is more than one, so that the sweep keeps up with any
+-- rate of new entries.
 local SWEPT_PER_NEW_ENTRY = 3
 local SWEPT_PER_SECOND = 1000
 local MAX_SWEEP_ROUNDS = 10
+-- The maximum number of expired entries that are freed at once when the dict is out of memory.
 local FLUSHED_AT_ONCE = 20000
 
--- A Store holds the entries of one kind in one namespace. Its field `account` tracks them in the index (store_index.lua),
--- and its field `all` is the Stores object that opened it.
+-- A Store holds the entries of one kind in one namespace. Its main fields are:
+--   all       the Stores object (see _M.new) that opened it, with the state that is common to all stores
+--   entries   the shared dict with the values
+--   previous  the dict of release 0.3, if it may hold entries to migrate; otherwise false
+--   evicts    whether a new entry may replace an older one, so that create() need not check for room
+--   account   the list of the store's entries in the index (store_index.lua), with these methods:
+--               usage()           returns the number of entries and the namespace's limit
+--               record(key, tag)  adds an entry to the list
+--               sweep(n)          checks n items, drops the expired ones, and returns how many it dropped
+--               evict()           frees one place, and returns true if that deleted a live entry
+-- A "tag" is a random number that is stored both in an entry's dict flags and in the index. It tells an entry from an earlier entry
+-- with the same key.
 local Store = {}
 local store_mt = { __index = Store }
 
@@ -53,6 +65,7 @@ local function has_room(self)
     return used < limit
 end
 
+-- Add an entry to the index. If the namespace has reached its limit, evict one of its older entries first.
 local function record_evictable(self, key, tag)
     local account = self.account
     local used, limit = account:usage()
@@ -67,23 +80,25 @@ local function record_evictable(self, key, tag)
 end
 
 -- Add the batched entries to the index. An entry whose random tag no longer matches has expired or was replaced, and is skipped.
-local function record_batch(all)
-    local tags, stores = all.batch_tags, all.batch_stores
+local function record_batch(registry)
+    local tags, stores = registry.batch_tags, registry.batch_stores
     for key, tag in pairs(tags) do
-        local _, current_tag = all.entries:get(key)
+        local _, current_tag = registry.entries:get(key)
         if current_tag == tag then
             record_evictable(stores[key], key, tag)
         end
         tags[key] = nil
         stores[key] = nil
     end
-    all.batch_size = 0
+    registry.batch_size = 0
 end
 
+-- Handle a new entry for which there is no room. Returns false and an error.
 local function refuse(self)
     self.count_overflow()
     if self.kind.when_full == "reset" then
         self.all.index:safe_set(self.reset_time_key, self.all.wall_clock())
+        -- Incrementing the number of resets makes all entries of the store obsolete; see `generation` in new_store().
         tally(self.all.index, self.resets_key)
     end
     return false, ERR_FULL
@@ -91,9 +106,9 @@ end
 
 --- Create an entry, unless the key has one.
 local function create(self, key, value, seconds)
-    local all, entries = self.all, self.entries
+    local registry, entries = self.all, self.entries
     if not self.evicts then
-        -- An entry that has just ended leaves its place to the new one.
+        -- If the sweep finds an expired entry, the new entry takes its place, even if the namespace is at its limit.
         if self.account:sweep(SWEPT_PER_NEW_ENTRY) == 0 and not has_room(self) then
             return refuse(self)
         end
@@ -109,15 +124,16 @@ local function create(self, key, value, seconds)
     elseif not ok then
         return refuse(self)
     end
+    -- Kinds that cannot evict need an exact count, so their entries go into the index at once. Other entries join the batch.
     if self.kind.when_full ~= "evict" then
         self.account:record(key, tag)
         return true
     end
-    all.batch_tags[key] = tag
-    all.batch_stores[key] = self
-    all.batch_size = all.batch_size + 1
-    if all.batch_size >= BATCH_SIZE then
-        record_batch(all)
+    registry.batch_tags[key] = tag
+    registry.batch_stores[key] = self
+    registry.batch_size = registry.batch_size + 1
+    if registry.batch_size >= BATCH_SIZE then
+        record_batch(registry)
     end
     return true
 end
@@ -132,8 +148,8 @@ local function migrate_old_entry(self, key, short_key)
     end
 end
 
---- Return the key under which an entry is stored: the key itself, or its hash if it is too long.
--- The last result is cached, because filters use the same key several times in a row.
+--- Return the key under which an entry is stored: the key itself, or its hash if it is too long. This also migrates the key's entry
+-- from the dict of release 0.3. The last result is cached, because filters use the same key several times in a row.
 local function storage_key(self, key)
     if #key <= LONGEST_KEY and not self.previous then
         return key
@@ -169,6 +185,7 @@ end
 function Store:set(key, value, seconds)
     key = storage_key(self, key)
     local _, tag = self.entries:get(key)
+    -- An existing entry keeps its tag, so that its item in the index stays valid.
     if tag then
         return self.entries:safe_set(key, value, seconds, tag)
     end
@@ -229,8 +246,11 @@ function _M.new(deps)
     local self = setmetatable({
         entries = deps.entries, index = deps.index, hash = deps.hash, wall_clock = deps.wall_clock,
         lost_workers = deps.lost_workers, overflow_counter = deps.overflow_counter,
+        -- Ignore the old dict if it is empty, which saves a lookup for each key.
         previous = deps.previous and deps.previous:get_keys(1)[1] and deps.previous,
+        -- `opened` caches the stores by name. Its values are weak, so a store that no filter uses is collected.
         kinds = {}, opened = setmetatable({}, { __mode = "v" }),
+        -- The batch of new entries that are not in the index yet: the tag and the store of each key.
         batch_tags = {}, batch_stores = {}, batch_size = 0,
     }, { __index = Stores })
     for _, kind in ipairs(deps.kinds or _M.KINDS) do
@@ -239,19 +259,20 @@ function _M.new(deps)
     return self
 end
 
-local function new_store(all, kind, namespace, name)
+local function new_store(registry, kind, namespace, name)
     local resets_key = "resets " .. name
     local function resets()
-        return kind.when_full == "reset" and all.index:get(resets_key) or 0
+        return kind.when_full == "reset" and registry.index:get(resets_key) or 0
     end
     return setmetatable({
-        all = all, entries = all.entries, kind = kind, namespace = namespace,
-        evicts = kind.when_full == "evict", previous = kind.inherited and all.previous or false,
+        all = registry, entries = registry.entries, kind = kind, namespace = namespace,
+        evicts = kind.when_full == "evict", previous = kind.inherited and registry.previous or false,
         resets_key = resets_key, reset_time_key = "reset at " .. name,
-        count_overflow = all.overflow_counter(kind.name, namespace),
+        count_overflow = registry.overflow_counter(kind.name, namespace),
         account = store_index.account({
-            entries = all.entries, index = all.index, name = name, kind = kind,
-            generation = kind.counts_requests and all.lost_workers or resets,
+            entries = registry.entries, index = registry.index, name = name, kind = kind,
+            -- A function whose result changes when all entries become obsolete: after a worker has died, or after a reset.
+            generation = kind.counts_requests and registry.lost_workers or resets,
         }),
     }, store_mt)
 end
@@ -268,6 +289,7 @@ function Stores:open(kind, owner)
     return store
 end
 
+-- Return all stores that have a list in the index. The keys of these lists look like "rates/shop".
 local function stores_in_use(self)
     local stores = {}
     for _, key in ipairs(self.index:get_keys(0)) do
@@ -289,6 +311,7 @@ function Stores:sweep()
     local stores = stores_in_use(self)
     local items = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
     for _, store in ipairs(stores) do
+        -- Keep sweeping a store while at least half of the checked items have expired.
         for _ = 1, MAX_SWEEP_ROUNDS do
             if store.account:sweep(items) < items / 2 then
                 break
@@ -302,6 +325,7 @@ end
 function Stores:usage()
     local largest = {}
     for name in pairs(self.kinds) do
+        -- Start with the limit of a namespace without entries, for which the empty name stands.
         local _, limit = self:open(name, "").account:usage()
         largest[name] = { used = 0, limit = limit }
     end

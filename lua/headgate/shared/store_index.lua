@@ -28,6 +28,7 @@ local GUARANTEED_ENTRIES = 256
 local CAPACITY_WITH_RESERVE = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
+-- The TTL that a count of requests gets once it has dropped to zero.
 local ZERO_COUNT_SECONDS = 1
 
 --- Create an account.
@@ -35,9 +36,13 @@ local ZERO_COUNT_SECONDS = 1
 --   entries     the shared dict with the store's values
 --   index       the shared dict with the lists
 --   name        the account's name, such as "rates/shop"
---   kind        an element of KINDS in store.lua
+--   kind        an element of KINDS in store.lua, with these fields:
+--                 name             such as "rates"
+--                 capacity         how many entries all namespaces together may have
+--                 counts_requests  true if the values count requests in progress
 --   generation  function() returns a number. When the number changes, all earlier entries are obsolete.
 function _M.account(deps)
+    -- Under this key, the index counts the entries of this kind in all namespaces.
     deps.total_key = "total " .. deps.kind.name
     return setmetatable(deps, mt)
 end
@@ -48,6 +53,7 @@ function _M:usage()
     local own = self.index:llen(self.name) or 0
     local others = max(0, (self.index:get(self.total_key) or 0) - own)
     local capacity = self.kind.capacity
+    -- This solves share = SHARE_OF_FREE * (capacity - others - share).
     local share = (capacity - others) * SHARE_OF_FREE / (SHARE_OF_FREE + 1)
     local guaranteed = min(GUARANTEED_ENTRIES, capacity * CAPACITY_WITH_RESERVE - others)
     return own, floor(max(0, share, guaranteed))
@@ -58,7 +64,7 @@ function _M:record(key, tag)
     local head = char(tag % 256, floor(tag / 256) % 256, floor(tag / 65536),
         self.generation() % 256)
     if self.index:rpush(self.name, head .. key) then
-        tally(self.index, self.total_key)
+        tally(self.index, self.total_key) -- adds 1
     end
 end
 
@@ -75,8 +81,9 @@ end
 --- Let a count of zero expire. Deleting it could lose a request that another worker is counting at
 -- this moment. A worker that raises a count from zero cancels the expiry (pdk/in_flight.lua).
 local function expire_zero_count(entries, key)
-    if entries:ttl(key) == 0 then
+    if entries:ttl(key) == 0 then -- a TTL of 0 means that the entry never expires
         entries:expire(key, ZERO_COUNT_SECONDS)
+        -- Another worker may have raised the count just before the expiry was set. Cancel the expiry in that case.
         if (entries:get(key) or 0) ~= 0 then
             entries:expire(key, 0)
         end
@@ -94,10 +101,12 @@ local function take_live_item(self)
     local low, middle, high, generation = byte(item, 1, 4)
     local key = sub(item, 5)
     local value, tag = self.entries:get(key)
+    -- The entry has expired, or its key now belongs to a newer entry.
     if tag ~= low + middle * 256 + high * 65536 then
         decrement_total(self)
         return nil
     end
+    -- The entry still exists, but it was written in an earlier generation and is therefore obsolete.
     if generation ~= self.generation() % 256 then
         self.entries:delete(key)
         decrement_total(self)
@@ -111,9 +120,9 @@ end
 
 --- Check some items, and remove those whose entries are gone.
 -- @treturn number how many were removed
-function _M:sweep(items)
+function _M:sweep(max_items)
     local removed = 0
-    for _ = 1, min(items, self.index:llen(self.name) or 0) do
+    for _ = 1, min(max_items, self.index:llen(self.name) or 0) do
         local item = take_live_item(self)
         if item then
             put_back(self, item)
@@ -128,6 +137,7 @@ end
 -- example the emptiest bucket of a rate limit, or a count of failures rather than a long ban.
 -- @treturn boolean false if an expired entry made room, so that nothing was lost
 function _M:evict()
+    -- `victim` is the item with the shortest TTL so far. It stays off the list, while all other items are put back.
     local victim, victim_key, shortest_ttl
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
         local item, key = take_live_item(self)
@@ -135,6 +145,7 @@ function _M:evict()
         if item and victim and seconds >= shortest_ttl then
             put_back(self, item)
         else
+            -- This item expires sooner, or its entry is already gone. Either way, the previous victim is spared.
             if victim then
                 put_back(self, victim)
             end

@@ -16,6 +16,7 @@ function _M.new(deps)
     local self = {}
 
     --- Run a job at most once. If its timer was merely late, recover() may have set a second timer for it.
+    -- nginx passes premature = true when it runs a timer early because the worker is exiting.
     local function start(premature, job)
         if pending[job] then
             pending[job] = nil

@@ -17,19 +17,21 @@ local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
 local CLIENT_POLL_SECONDS = 0.5
 
 --- Create the admission control of one upstream.
--- @tparam table|nil runtime the upstream's health and load; see runtime.lua
+-- @tparam table|nil runtime the upstream's health and load (runtime.lua); nil for the one instance that upstreams without limits share
 -- @tparam table deps
---   counters       see shared/counters.lua
+--   counters       counters in shared memory, to which each worker contributes its own count; see shared/counters.lua
 --   dict           a shared dict, for the queue
 --   now            function() returns monotonic seconds
 --   semaphore      ngx.semaphore
 --   client_closed  function() reports whether the current client has disconnected
---   defer          see shared/cleanups.lua
+--   defer          function(cleanup) runs cleanup when the request ends, and returns a function that runs it earlier
 function _M.new(runtime, deps)
     return setmetatable({
         runtime = runtime, counters = deps.counters, now = deps.now, client_closed = deps.client_closed,
-        running = 0, queue = queue.new(runtime and runtime.id or "", deps), bounded = false,
         defer = deps.defer,
+        queue = queue.new(runtime and runtime.id or "", deps),
+        running = 0, -- how many admitted requests of this worker have not ended yet
+        bounded = false, -- whether any concurrency limit is configured
     }, mt)
 end
 
@@ -49,6 +51,7 @@ end
 
 --- Return the number of requests in flight to the upstream, summed over all workers.
 local function total_in_flight(self)
+    -- runtime/members.lua sets self.counter to a shared counter. Without one, only this worker's requests are known.
     local counter = self.counter
     return counter and self.counters:sum(counter) or self.running
 end
@@ -67,13 +70,17 @@ local function capacity(self)
         return limit
     end
     local runtime = self.runtime
-    runtime:look()
+    runtime:look() -- applies the ejections that other workers have published
+    -- runtime.open is the number of peers that accept new requests. load_of_unavailable() counts the requests in flight to all other
+    -- peers. It is added because total_in_flight() includes those requests.
     return min(limit, self.per_peer * max(1, runtime.open) + runtime:load_of_unavailable())
 end
 
 --- Admit a request if there is capacity, without waiting and regardless of the queue.
 -- @treturn boolean whether the request is admitted. If so, the caller must call leave() when the request ends.
 function _M:try_enter()
+    -- Count the request first and check afterwards, with a memory barrier in between. That way, two workers cannot both take the last
+    -- free place.
     set_running(self, self.running + 1)
     self.counters:fence()
     if total_in_flight(self) <= capacity(self) then
@@ -88,8 +95,10 @@ end
 -- @treturn number seconds after which to check again
 local function take_turn(self)
     local limit = capacity(self)
+    -- `ahead` estimates how many requests of other workers have waited longer. oldest_ticket identifies the first of them.
     local ahead, oldest_ticket = self.queue:ahead()
     local free = limit - total_in_flight(self)
+    -- Tell the queue for which request the free capacity is left. If that request does not take it soon, the queue skips its worker.
     self.queue:yield_to(free > 0 and oldest_ticket or nil)
     return ahead < free and self:try_enter(),
         min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * max(1, ahead / limit))
@@ -115,6 +124,7 @@ local function wait_for_turn(self, waiter)
     return "client closed"
 end
 
+-- Wait until the request is admitted, and return whether it was. join() returns nil if the queue is full.
 local function wait_in_queue(self)
     local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout)
     local outcome = "full"
@@ -124,7 +134,7 @@ local function wait_in_queue(self)
         leave_queue()
     end
     if outcome == "full" or outcome == "timeout" then
-        self.runtime:note("overflowed")
+        self.runtime:note("overflowed") -- the metric of requests that the queue has rejected
     end
     return outcome == "admitted"
 end
@@ -142,8 +152,9 @@ function _M:enter()
             return true
         end
     end
+    -- Requests only queue for the limit per peer. The limit of the whole upstream acts as a circuit breaker, and rejects at once.
     if at_limit or not self.per_peer then
-        self.runtime:note("broken")
+        self.runtime:note("broken") -- the metric of requests that the circuit breaker has rejected
         return false, 1
     end
     if wait_in_queue(self) then

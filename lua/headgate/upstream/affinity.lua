@@ -10,6 +10,8 @@ local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
 local _M = {}
 
+-- Choose the affinity module. A "persistent" cookie names a peer, so its session never moves while the peer exists. A "balanced"
+-- cookie holds a key for a consistent hash, so a new peer takes over some of the sessions.
 local function kind_of(config)
     if config.cookie then
         return config.cookie.persistent and persistent or balanced
@@ -20,13 +22,19 @@ end
 --- Build the options for the constructor of an affinity module. See new() for the parameters.
 function _M.options(config, upstream, previous, deps)
     local kind, get = kind_of(config), deps.get
+    -- With sameEndpoints, hashes and cookies select the same peers as in ingress-nginx, so that both proxies can serve side by side.
     local same_endpoints = config.sameEndpoints
     return {
+        -- Ready peers accept new clients. Draining peers normally serve only the clients that are already bound to them.
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,
         draining = upstream.runtime.draining,
+        -- The new affinity can reuse the state of its predecessor only if both are of the same kind.
         previous = previous and previous.kind == kind and previous or nil,
+        -- `key` computes the text that is hashed for a request.
         key = config.hash and hash_key.new(config.hash, get, same_endpoints) or nil,
+        -- The value of config.clientIP is the lifetime of a client IP's binding.
         cookie = config.cookie, timeout = config.clientIP,
+        -- `jar` reads the sticky cookie from a request and sets it on the response.
         jar = config.cookie and sticky_cookie.new(config.cookie, {
             get = get, ngx = deps.ngx, id = upstream.id, compatible = same_endpoints,
         }),

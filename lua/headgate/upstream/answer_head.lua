@@ -13,6 +13,7 @@ pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *wanted, size_t m);")
 
 local CR, LF, SPACE, COLON, ZERO = ("\r\n :0"):byte(1, 5)
+-- NOT_IN_NAME lists the characters that end a header name: control characters, the space and the colon.
 local DIGITS, NOT_IN_NAME = "0123456789", call_head.CONTROLS .. " :"
 local KEEPALIVE_BY_VERSION = { ["HTTP/1.0 "] = false, ["HTTP/1.1 "] = true }
 local VERSION_BYTES = #"HTTP/1.1 "
@@ -30,6 +31,7 @@ end
 -- @treturn number|nil the length of the head, including the empty line; nil if the head is incomplete
 function _M.length(text, searched)
     local start, n = text:ref()
+    -- Go back three bytes, because the four bytes of the terminator may have arrived in two reads.
     local from = max(searched - 3, 0)
     local stop = C.memmem(start + from, n - from, "\r\n\r\n", 4)
     if stop ~= nil then
@@ -50,6 +52,7 @@ local function parse_status(line, n)
         return nil
     end
     local persistent, code = KEEPALIVE_BY_VERSION[ffi_string(line, VERSION_BYTES)], line + VERSION_BYTES
+    -- The version must be known, and the status code must be exactly three digits, followed by a space or the end of the line.
     if persistent == nil or C.strspn(code, DIGITS) ~= 3 or code[3] ~= SPACE and code[3] ~= CR then
         return nil
     end
@@ -57,10 +60,11 @@ local function parse_status(line, n)
     return { status = status, headers = {}, persistent = persistent }
 end
 
-local function store_header(headers, line, colon, n)
+-- Append the value of a header line to the list headers[name]. `line` is a pointer, and `colon` is the offset of the colon in it.
+local function store_header(headers, line, colon, line_bytes)
     local name = lower(ffi_string(line, colon))
     local from = colon + 1 + tonumber(C.strspn(line + colon + 1, " \t"))
-    local values, value = headers[name], ffi_string(line + from, n - from)
+    local values, value = headers[name], ffi_string(line + from, line_bytes - from)
     if values then
         values[#values + 1] = value
     else
@@ -75,23 +79,24 @@ end
 -- @treturn table|nil status, headers and persistent (whether the version allows keepalive); nil if the head is not valid HTTP/1
 function _M.parse(text, length, wanted)
     local start = text:ref()
-    local n = line_length(start)
-    local response = n and parse_status(start, n)
+    local line_bytes = line_length(start)
+    local response = line_bytes and parse_status(start, line_bytes)
     if not response then
         return nil
     end
-    local offset = n + 2
+    -- Parse the header lines up to the final empty line. Each 2 is the length of a CRLF.
+    local offset = line_bytes + 2
     while offset < length - 2 do
         local line = start + offset
         local colon = tonumber(C.strcspn(line, NOT_IN_NAME))
-        n = line_length(line)
-        if not n or colon == 0 or line[colon] ~= COLON then
+        line_bytes = line_length(line)
+        if not line_bytes or colon == 0 or line[colon] ~= COLON then
             return nil
         end
         if not wanted or contains_name(wanted, line, colon) then
-            store_header(response.headers, line, colon, n)
+            store_header(response.headers, line, colon, line_bytes)
         end
-        offset = offset + n + 2
+        offset = offset + line_bytes + 2
     end
     return response
 end
