@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// HTTP holds the limits and behaviour of all HTTP listeners.
+// HTTP is the "http" section of headgate.yaml, with the limits and behaviour of all HTTP listeners.
+// The comments on the fields in this file are published as the configuration reference.
 type HTTP struct {
 	// Buffer that each request header is first read into.
 	HeaderBufferSize Size `mapstructure:"headerBufferSize" range:"1KiB–16MiB"`
@@ -151,7 +152,7 @@ type Block struct {
 	Referers []string `mapstructure:"referers" values:"list of patterns" show:"plain"`
 }
 
-// KeepAlive bounds the idle connections to peers.
+// KeepAlive limits the reuse of connections to backends.
 type KeepAlive struct {
 	// Idle connections to endpoints that a worker keeps in each of its 64 pools; 0 keeps none.
 	Connections int `mapstructure:"connections" range:"0–2048"`
@@ -170,7 +171,8 @@ const compressedTypes = `application/atom+xml application/javascript application
 	application/vnd.ms-fontobject application/x-font-ttf application/x-web-app-manifest+json application/xhtml+xml application/xml
 	font/opentype image/svg+xml image/x-icon text/css text/javascript text/plain text/x-component`
 
-// setSharedDefaults sets the defaults that have no tag, because they are declared elsewhere: the model needs them without a Config, too.
+// setSharedDefaults sets the defaults that are not in a struct tag. Most come from the model package, which also needs them without a
+// Config.
 func setSharedDefaults(c *Config) {
 	d := model.DefaultHTTP()
 	c.HTTP.HeaderBufferSize = Size(d.HeaderBufferBytes)
@@ -194,7 +196,7 @@ func setSharedDefaults(c *Config) {
 	c.Brotli.Types = strings.Fields(compressedTypes)
 }
 
-// With these bounds, everything that is pushed as one object stays below 1 MiB.
+// These limits keep the settings within the maximum size of one object that the daemon sends to nginx, 1 MiB.
 const (
 	maxNetworks  = 8000
 	maxListBytes = 32 << 10
@@ -224,7 +226,7 @@ func (v *checker) globalHeaders(h *Headers) {
 }
 
 func checkHeaderName(name string) error {
-	const longest = 100 // what fits into a bucket of nginx's hash
+	const longest = 100 // the name must fit into a bucket of nginx's header hash table
 	if strings.HasPrefix(name, "-") || len(name) > longest {
 		return fmt.Errorf("%s is not a header name; write at most %d characters, beginning with a letter", model.QuoteWord(name), longest)
 	}
@@ -233,13 +235,14 @@ func checkHeaderName(name string) error {
 }
 
 func checkRequestHeader(line string) error {
-	const longest = 2000 // escaped, it is one word of nginx.conf
+	const longest = 2000 // even when escaped, the value must fit into one token of nginx.conf
 	h, err := model.ParseFormatHeader(line)
 	switch {
 	case err != nil:
 		return err
 	case len(h.Value) > longest:
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, longest)
+	// Uses matches the start of a variable, which is stored as "${name}". The "}" makes it match the whole name.
 	case h.Value.Uses("uri}") || h.Value.Uses("document_uri}") || h.Value.Uses("remote_user}") || h.Value.Uses("ssl_server_name}"):
 		return fmt.Errorf("header %s: a client can put line breaks into $uri, $remote_user and $ssl_server_name; write $request_uri or $host", h.Name)
 	}
@@ -278,6 +281,7 @@ func (v *checker) accept(key string, err error) {
 	}
 }
 
+// validatorFor turns a parser into a function that only returns its error.
 func errorOf[T any](parse func(string) (T, error)) func(string) error {
 	return func(text string) error {
 		_, err := parse(text)

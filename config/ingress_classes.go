@@ -12,11 +12,11 @@ type IngressClass struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Aliases are other names by which Ingresses select the class.
 	Aliases []string `mapstructure:"aliases" yaml:"aliases,flow,omitempty" json:"Aliases"`
-	// WatchIngressWithoutClass gives the class the Ingresses that name none.
+	// WatchIngressWithoutClass assigns the Ingresses that specify no class to this class.
 	WatchIngressWithoutClass bool `mapstructure:"watchIngressWithoutClass" yaml:"watchIngressWithoutClass,omitempty" json:"WatchIngressWithoutClass"`
-	// Except are Ingresses of the class that are not served, as namespace/name.
+	// Except lists Ingresses of the class that are not served, as namespace/name.
 	Except []string `mapstructure:"except" yaml:"except,omitempty" json:"Except"`
-	// Addresses serve this class and no other. Without any, the class shares the remaining addresses with the unlisted classes.
+	// Addresses are IP addresses that serve only this class. A class without any is served on all addresses that no class has reserved.
 	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow,omitempty" json:"Addresses"`
 	// PublishAddresses go into the status of the class's Ingresses; see Published.
 	PublishAddresses   []string        `mapstructure:"publishAddresses" yaml:"publishAddresses,flow,omitempty" json:"PublishAddresses"`
@@ -25,7 +25,7 @@ type IngressClass struct {
 	TCPServices        string          `mapstructure:"tcpServices" yaml:"tcpServices,omitempty" json:"TCPServices"`
 	UDPServices        string          `mapstructure:"udpServices" yaml:"udpServices,omitempty" json:"UDPServices"`
 	Policies           []DefaultPolicy `mapstructure:"policies" yaml:"policies,omitempty" json:"Policies"`
-	// Shadow serves the class beside its controller, and writes nothing about its Ingresses to the cluster.
+	// Shadow serves the class while its previous controller still does. headgate then writes nothing about its Ingresses to the cluster.
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
@@ -41,7 +41,7 @@ func (c IngressClass) Published() []string {
 	return texts
 }
 
-// PerClass reports whether the ConfigMap of a class can give a key another value for that class. nginx has all other keys only once.
+// PerClass reports whether a class's ConfigMap can override a configuration key. All other keys are global in nginx.
 func PerClass(key string) bool {
 	section, _, _ := strings.Cut(key, ".")
 	return slices.Contains([]string{"ingressDefaults", "globalAuth", "globalSnippets"}, section) || slices.Contains([]string{
@@ -51,8 +51,8 @@ func PerClass(key string) bool {
 	}, key)
 }
 
-// LosesClientIP reports whether the configuration of a class trusts a proxy that the common one does not trust in the same way.
-// nginx has only the common settings, so all clients behind that proxy would appear with the proxy's address.
+// LosesClientIP reports whether c, the configuration of a class, trusts a front proxy that the global configuration (common) does not
+// trust in the same way. nginx uses only the global settings, so all clients behind that proxy would appear with the proxy's IP.
 func (c Config) LosesClientIP(common Config) bool {
 	source := c.clientIPSource()
 	return source != "" && slices.ContainsFunc(c.TrustedProxies, func(proxy netip.Prefix) bool {
@@ -74,7 +74,7 @@ func (c Config) clientIPSource() string {
 	return ""
 }
 
-// SettingsConfigMaps returns the ConfigMaps of ingress-nginx that hold settings: the common one, and those of the classes.
+// SettingsConfigMaps returns the names of the global and the per-class ConfigMaps with ingress-nginx settings.
 func (c Config) SettingsConfigMaps() []string {
 	names := []string{c.Compat.IngressNginx.ConfigMap}
 	for _, class := range c.IngressClasses {
@@ -83,7 +83,7 @@ func (c Config) SettingsConfigMaps() []string {
 	return withoutEmpty(names)
 }
 
-// PortConfigMaps returns the ConfigMaps of TCP and UDP ports: the common ones, and those of the classes.
+// PortConfigMaps returns the names of the global and the per-class ConfigMaps that map TCP and UDP ports to Services.
 func (c Config) PortConfigMaps() []string {
 	names := []string{c.Compat.IngressNginx.TCPServices, c.Compat.IngressNginx.UDPServices}
 	for _, class := range c.IngressClasses {
@@ -101,7 +101,7 @@ func (c Config) ClassCertificates() []string {
 	return withoutEmpty(names)
 }
 
-// withoutEmpty also drops repeated names, and keeps the order.
+// uniqueNonEmpty removes empty and repeated names, and keeps the order.
 func withoutEmpty(names []string) []string {
 	var kept []string
 	for _, name := range names {
@@ -112,11 +112,11 @@ func withoutEmpty(names []string) []string {
 	return kept
 }
 
-// classChecker checks the entries of ingressClasses, and that no two of them take the same thing.
+// classChecker validates the entries of ingressClasses. No two entries may share a name, an address or a ConfigMap of ports.
 type classChecker struct {
 	*checker
 	config *Config
-	// taken has the key that has taken a name, an address or a ConfigMap of ports.
+	// reservedBy maps a resource, such as "address 192.0.2.1", to the configuration key that first used it.
 	taken map[string]string
 }
 
@@ -139,7 +139,7 @@ func (v *checker) ingressClasses(c *Config) {
 	}
 }
 
-// take returns the key that has taken the thing before, or "".
+// reserve reserves a resource for key. If the resource is already reserved, it returns the earlier key instead of "".
 func (v classChecker) take(thing, key string) string {
 	earlier := v.taken[thing]
 	if earlier == "" {

@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// IngressDefaults apply to every Ingress that lacks the annotation in the tag.
+// IngressDefaults holds default values for ingress-nginx annotations. Each field applies to every Ingress that does not set the
+// annotation named in the field's "annotation" tag.
 type IngressDefaults struct {
 	AllowlistSourceRange        []netip.Prefix `mapstructure:"allowlistSourceRange" annotation:"allowlist-source-range" show:"plain"`
 	DenylistSourceRange         []netip.Prefix `mapstructure:"denylistSourceRange" annotation:"denylist-source-range" show:"plain"`
@@ -45,7 +46,7 @@ type IngressDefaults struct {
 	EnableOWASPCoreRules        bool           `mapstructure:"enableOWASPCoreRules" annotation:"enable-owasp-core-rules"`
 }
 
-// each visits the fields with their keys and annotations.
+// forEachField calls visit with the configuration key, the annotation name and the value of each field.
 func (d IngressDefaults) each(visit func(key, annotation string, value any)) {
 	v := reflect.ValueOf(d)
 	for i := range v.NumField() {
@@ -54,7 +55,7 @@ func (d IngressDefaults) each(visit func(key, annotation string, value any)) {
 	}
 }
 
-// Annotations returns what differs from the built-in defaults.
+// Annotations returns the fields that differ from the built-in defaults, as annotation values.
 func (d IngressDefaults) Annotations() annotations.Defaults {
 	values := map[string]string{}
 	d.each(func(_, name string, value any) { values[name] = annotationText(name, value) })
@@ -69,10 +70,11 @@ func (d IngressDefaults) Annotations() annotations.Defaults {
 	return annotations.Defaults{Values: values, Allow: d.AllowlistSourceRange, Deny: d.DenylistSourceRange}
 }
 
+// annotationText formats a value in the syntax of the named annotation, for example []int{404, 503} as "404,503".
 func annotationText(name string, value any) string {
 	switch v := value.(type) {
 	case []netip.Prefix:
-		return "" // handed over as they are
+		return "" // IP lists are passed separately, as Allow and Deny
 	case []int:
 		return strings.ReplaceAll(strings.Trim(fmt.Sprint(v), "[]"), " ", ",")
 	case Size:
@@ -88,7 +90,7 @@ func annotationText(name string, value any) string {
 	return fmt.Sprint(value)
 }
 
-// annotationValues describes the values of a field of IngressDefaults.
+// describeAnnotationType describes the allowed values of an IngressDefaults field, for the configuration reference.
 func annotationValues(field reflect.Type) string {
 	switch field {
 	case reflect.TypeFor[[]netip.Prefix]():
@@ -101,6 +103,7 @@ func annotationValues(field reflect.Type) string {
 	return "as the annotation"
 }
 
+// validateIngressDefaults validates each changed value with the parser of its annotation.
 func (v *checker) ingressDefaults(d *IngressDefaults) {
 	changed, known := d.Annotations().Values, all.NewReader("")
 	d.each(func(key, name string, value any) {
@@ -112,8 +115,9 @@ func (v *checker) ingressDefaults(d *IngressDefaults) {
 	})
 }
 
-// ClassAnnotations returns the defaults of annotations for the Ingresses of a class that has a ConfigMap of its own. Routes start from
-// the common configuration, so the result also has every value that differs from that.
+// ClassAnnotations returns the annotation defaults for an Ingress class that has its own ConfigMap. c is the class's configuration.
+// Routes inherit settings such as timeouts from the global configuration (common), so every value that differs from it is also
+// expressed as an annotation.
 func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 	defaults := c.IngressDefaults.Annotations()
 	commonValues := common.annotationValues()
@@ -129,7 +133,7 @@ func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 	return defaults
 }
 
-// annotationValues writes the keys that an annotation can override as that annotation would.
+// asAnnotations returns all settings that an annotation can override, as annotation names and values.
 func (c Config) annotationValues() map[string]string {
 	seconds := func(d Duration) string { return strconv.FormatInt(int64(math.Ceil(time.Duration(d).Seconds())), 10) }
 	u := c.Upstreams

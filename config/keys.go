@@ -24,9 +24,9 @@ import (
 //	enum          the allowed values, which Load enforces
 //	values        a description of the values, for a key that validate.go checks instead
 //	example       a value in YAML, if the default is not a useful example
-//	change        the Change, if a reload is not enough
-//	show          plain, url or header; without it, a text is hidden in output because it may be a secret
-//	path          the PathKind, for a path that is not simply a file or folder to read; `headgate backup` uses it
+//	change        the Change: which process must restart, if `headgate reload` is not enough
+//	show          how to redact the value (plain, url or header); without the tag, a string is hidden because it may be a secret
+//	path          the PathKind, if the value is a path; `headgate backup` uses it
 //	perHost       true if the value may differ between the hosts of a group; on a section, it covers all keys in it
 type Key struct {
 	Name    string // such as "proxy.mode"
@@ -34,7 +34,7 @@ type Key struct {
 	Example string
 	Change  Change
 
-	index        []int // the way from Config to the field
+	index        []int // the field's position in Config, for reflect's FieldByIndex
 	defaultValue reflect.Value
 	low, high    reflect.Value // not valid if the key has no range
 	enum         []string
@@ -42,11 +42,11 @@ type Key struct {
 	perHost      bool
 }
 
-// Change is how a changed value comes into force.
+// Change says what an administrator must do to apply a new value of a key.
 type Change string
 
-// The ways. ByReload: `headgate reload` brings it into the running daemon; the others need a restart, of the daemon or of
-// the VIP process. Neither costs a request.
+// ByReload means `headgate reload`. The others mean a restart of the daemon or of the process that manages the virtual IPs.
+// None of them interrupts requests.
 const (
 	ByReload     Change = "reload"
 	ByRestart    Change = "restart"
@@ -56,7 +56,7 @@ const (
 // Keys lists every key, in the order of the fields.
 func Keys() []Key { return slices.Clone(declared()) }
 
-// Default returns the configuration of an empty file. It has no source of objects, so Load asks for one.
+// Default returns the configuration of an empty file. It names no cluster or manifest folder, so the daemon cannot run with it alone.
 func Default() Config {
 	var c Config
 	for _, k := range declared() {
@@ -88,7 +88,7 @@ func (k Key) in(c *Config) reflect.Value { return reflect.ValueOf(c).Elem().Fiel
 //nolint:gochecknoglobals // the tags are parsed once, and the result never changes
 var declared = sync.OnceValue(func() []Key { return keysOf(reflect.TypeFor[Config](), Key{}) })
 
-// keysOf returns the keys of a section and of the sections in it. parent has the section's name, index and perHost.
+// keysOf returns the keys of a struct and of its nested sections. parent provides the section's name, index and perHost.
 func keysOf(section reflect.Type, parent Key) []Key {
 	var keys []Key
 	for f := range section.Fields() {
@@ -99,7 +99,7 @@ func keysOf(section reflect.Type, parent Key) []Key {
 			perHost: parent.perHost || f.Tag.Get("perHost") == "true",
 		}
 		switch {
-		case name == notAKey || strings.HasPrefix(f.Name, "Former"): // see renamed.go
+		case name == notAKey || strings.HasPrefix(f.Name, "Former"): // "Former…" fields only accept the old names of renamed keys
 		case isSection(f.Type):
 			keys = append(keys, keysOf(f.Type, k)...)
 		default:

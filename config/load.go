@@ -17,31 +17,31 @@ import (
 	"headgate/internal/textfile"
 )
 
-// Override is a value given on the command line; it wins over environment and file.
+// Override is a value given on the command line. It takes precedence over the environment and the file.
 type Override struct {
-	Flag  string // as written: "--manifests"; for messages
-	Key   string // a Name of Keys
+	Flag  string // the flag to name in messages, such as "--manifests"
+	Key   string // the configuration key, such as "proxy.mode"
 	Value any    // string or []string
 }
 
-// Need says whether a configuration without a source of objects is complete.
+// SourceRequirement says whether the configuration must name a source of Kubernetes objects, such as a kubeconfig or manifests.
 type Need int
 
-// The needs: the daemon cannot start without kubeconfig or manifests; a client of its socket can.
+// The daemon requires a source. Commands that only talk to the daemon do not.
 const (
 	Source Need = iota
 	NoSource
 )
 
-// Load merges, from weak to strong, Default, the file, HEADGATE_… variables and overrides, and checks the
-// result. file "" means DefaultFile, which may be missing; a file that is named must exist. The error joins
-// one *FieldError for each thing that is wrong, so that one run shows them all.
+// Load reads and validates the configuration. In order of rising precedence, it merges the defaults, the file, the HEADGATE_…
+// environment variables and the overrides. An empty file name means DefaultFile, which may be missing; any other file must exist.
+// The error joins one *FieldError per mistake, so that one run shows all mistakes.
 func Load(file string, overrides []Override, need Need) (Config, error) {
 	return Host{}.Load(file, overrides, need)
 }
 
-// Load is like the function, on a host that lacks something: defaults that cannot work here are left out, and
-// the same written by the administrator is an error.
+// Load is like the function Load, but respects the host's limitations, such as a lack of IPv6. It drops default values that cannot
+// work on this host, and reports an error if the administrator has configured such a value.
 func (h Host) Load(file string, overrides []Override, need Need) (Config, error) {
 	l := &loading{file: file, overrides: overrides, lines: map[string]int{}}
 	text, err := l.read()
@@ -67,9 +67,11 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	if err := join(append(errs, unrelated(later, errs)...)); err != nil {
 		return Config{}, err
 	}
+	// Remember which keys the administrator has set, because an ingress-nginx ConfigMap must not override them.
 	if len(c.SettingsConfigMaps()) > 0 {
 		c.Written = l.written()
 	}
+	// These keys behave differently when they are set explicitly, even to their default value.
 	for _, key := range keysWithExceptions() {
 		if l.given(key) {
 			c.NoteExplicit(key)
@@ -78,8 +80,8 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	return c, nil
 }
 
-// unrelated drops the errors about keys that already have one, because a value that could not be read causes further errors. It also drops
-// viper's own error without a key if there are others.
+// withoutFollowUpErrors removes the errors about keys that already have an error in reported, including their parent and child keys.
+// One unreadable value would otherwise cause several errors. It also removes viper's errors that name no key.
 func unrelated(errs, told []*FieldError) []*FieldError {
 	if len(told) == 0 {
 		return errs
@@ -97,10 +99,10 @@ func unrelated(errs, told []*FieldError) []*FieldError {
 	})
 }
 
-// loading is one Load: where each key was written, for messages.
+// loader holds the state of one Load. It tracks where each key was set, for error messages.
 type loading struct {
-	file      string // "" once it turned out that the default file does not exist
-	missing   bool
+	file      string
+	missing   bool // the default file does not exist
 	overrides []Override
 	lines     map[string]int // key, or key[index], in lower case → line of the file
 	// hasDuplicate is set if a key is written twice, which is invalid YAML.
@@ -129,10 +131,10 @@ func (l *loading) read() ([]byte, error) {
 	return nil, fmt.Errorf("read configuration: %w", err)
 }
 
-// testPrefix begins the variables of the project's own tests, which the daemons that they start inherit.
+// testPrefix is the prefix of the test suite's environment variables. Daemons that tests start inherit them, so they are not errors.
 const testPrefix = EnvPrefix + "_TEST_"
 
-// checkNames refuses variables and --set keys that no key answers to: a misspelt one would be ignored silently.
+// checkNames rejects unknown HEADGATE_… variables and --set keys, so that a typo is not silently ignored.
 func (l *loading) checkNames() []*FieldError {
 	known := keyNames()
 	for _, r := range renamed() {
@@ -163,7 +165,7 @@ func EnvName(key string) string {
 	return EnvPrefix + "_" + strings.ToUpper(strings.ReplaceAll(key, ".", "_"))
 }
 
-// merge lets viper put the sources on top of each other and decodes the result into c, which holds the defaults.
+// merge combines the file, the environment and the overrides with viper, and decodes the result over the defaults in c.
 func (l *loading) merge(text []byte, c *Config) []*FieldError {
 	v := viper.NewWithOptions(
 		viper.ExperimentalBindStruct(),
@@ -182,7 +184,7 @@ func (l *loading) merge(text []byte, c *Config) []*FieldError {
 	}
 	err := v.UnmarshalExact(c, func(d *mapstructure.DecoderConfig) {
 		d.WeaklyTypedInput = false
-		d.ZeroFields = true // a shorter list replaces a default one whole
+		d.ZeroFields = true // replace a default list instead of merging into it
 	})
 	return l.decodeErrors(err, "")
 }
@@ -214,7 +216,7 @@ func isTree(err error) bool {
 	return errors.As(err, &d)
 }
 
-// place says where a key got its value: a flag, a variable, a line of the file, or "" for a default.
+// originOf says where a key got its value: a flag, a variable, "file:line", or "" for a default.
 func (l *loading) place(key string) string {
 	bare, _, _ := strings.Cut(key, "[")
 	for _, o := range l.overrides {
@@ -234,7 +236,7 @@ func (l *loading) place(key string) string {
 	return ""
 }
 
-// checkSource checks Kubeconfig and Manifests together.
+// checkSource checks that exactly one source of objects is set: kubeconfig, manifests or standalone.
 func (l *loading) checkSource(c *Config) []*FieldError {
 	switch {
 	case c.Standalone && (c.Kubeconfig != "" || len(c.Manifests)+len(c.Namespaces) > 0):
@@ -262,7 +264,7 @@ func place(p string) string {
 	return p
 }
 
-// decodeHook reads strings of all three sources into the types of Config and leaves everything else alone.
+// decodeHook converts strings from the file, the environment or the overrides to the types of Config. Other values pass unchanged.
 func decodeHook(from, to reflect.Type, data any) (any, error) {
 	if from.Kind() != reflect.String {
 		return data, nil
@@ -274,7 +276,7 @@ func decodeHook(from, to reflect.Type, data any) (any, error) {
 	return parseScalar(text, to)
 }
 
-// separators between the entries of a list in a variable or a --set.
+// separators matches the commas between the entries of a list in an environment variable or a --set flag.
 var separators = regexp.MustCompile(`\s*,\s*`)
 
 func splitList(text string) []string {

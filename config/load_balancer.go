@@ -37,7 +37,7 @@ type LoadBalancer struct {
 	PerNamespace int `mapstructure:"perNamespace" default:"1000" range:"1–65536"`
 }
 
-// Pool is an ipam.Pool as it is written.
+// Pool is a pool of IP addresses for Services, as it is written in the configuration file.
 type Pool struct {
 	Name               string   `mapstructure:"name" yaml:"name" json:"Name"`
 	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
@@ -50,9 +50,10 @@ type Pool struct {
 	ServiceSelectors   []string `mapstructure:"serviceSelectors" yaml:"serviceSelectors,flow,omitempty" json:"ServiceSelectors"`
 }
 
-// Enabled reports whether there are pools, or may be.
+// Enabled reports whether address pools are configured, or may be read from MetalLB's objects.
 func (l LoadBalancer) Enabled() bool { return len(l.Pools) > 0 || l.MetalLBNamespace != "" }
 
+// features returns the optional kinds of objects that the daemon must watch for the pools.
 func (l LoadBalancer) features() []snapshot.Feature {
 	switch {
 	case l.MetalLBNamespace != "":
@@ -63,7 +64,7 @@ func (l LoadBalancer) features() []snapshot.Feature {
 	return nil
 }
 
-// Parsed returns the pool without the ranges that Load refuses.
+// Parsed converts the pool for the address allocator. It skips invalid ranges, which Load has already reported.
 func (p Pool) Parsed() ipam.Pool {
 	pool := ipam.Pool{
 		Name: p.Name, Interface: p.Interface, Manual: !*cmp.Or(p.AutoAssign, new(true)), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
@@ -91,7 +92,8 @@ func (v *checker) loadBalancer(c *Config) {
 	for i, port := range c.ReservedPorts {
 		within(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
 	}
-	var ranges []ipam.Pool // one for each range, with its key as the name
+	// To find overlaps, wrap each range in a pool of its own, named after its configuration key.
+	var ranges []ipam.Pool
 	for i, p := range l.Pools {
 		key := fmt.Sprintf("loadBalancer.pools[%d]", i)
 		v.pool(key, p)

@@ -1,15 +1,15 @@
 package config
 
-// AccessLogFormat is how a line of the access log looks.
+// AccessLogFormat is the format of the access log's lines.
 type AccessLogFormat string
 
-// The formats: Combined is ingress-nginx's, JSONLines one object a line.
+// Combined is ingress-nginx's default format. JSONLines writes one JSON object per line.
 const (
 	Combined  AccessLogFormat = "combined"
 	JSONLines AccessLogFormat = "json"
 )
 
-// AccessLog is a line for each request; an empty Path writes none.
+// AccessLog is the "accessLog" section of headgate.yaml. It configures nginx's log of requests, which is off if Path is empty.
 type AccessLog struct {
 	// File of the access log, in an existing folder; empty: no access log. In the built-in formats it never contains queries, cookies or
 	// credentials. The proxy reopens it on SIGUSR1.
@@ -43,7 +43,7 @@ const (
 	Error LogLevel = "error"
 )
 
-// LogFormat is how a line of the log looks.
+// LogFormat is the format of headgate's own log.
 type LogFormat string
 
 // The log formats. Journal writes fields to systemd's journal.
@@ -53,7 +53,7 @@ const (
 	Journal LogFormat = "journal"
 )
 
-// Log says what is logged and how.
+// Log is the "log" section of headgate.yaml, for headgate's own log messages.
 type Log struct {
 	// Lowest level that is logged.
 	Level LogLevel `mapstructure:"level" default:"info" enum:"debug, info, warn, error" show:"plain"`

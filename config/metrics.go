@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// Metrics says where Prometheus metrics are served; an empty Listen turns the listener on loopback off. Requests reports whether the
-// proxy counts requests for them.
+// Metrics is the "metrics" section of headgate.yaml. It says which Prometheus metrics are collected, and where they are served.
 type Metrics struct {
 	// Prometheus metrics, read-only, under /metrics; "" turns them off.
 	Listen string `mapstructure:"listen" default:"127.0.0.1:9790" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
@@ -22,7 +21,7 @@ type Metrics struct {
 	Remote RemoteMetrics `mapstructure:"remote"`
 }
 
-// RemoteMetrics is the listener for other machines; an empty Listen turns it off.
+// RemoteMetrics configures an authenticated HTTPS listener for scrapes from other machines. An empty Listen turns it off.
 type RemoteMetrics struct {
 	// The metrics of the whole host over https, for callers with a token or a client certificate. Empty: off. headgate scrape-config
 	// prints what Prometheus needs.
@@ -42,18 +41,18 @@ type RemoteMetrics struct {
 	ClientCAFile string `mapstructure:"clientCAFile" values:"absolute path" example:"/etc/headgate/metrics-clients.crt" show:"plain" path:"input"`
 }
 
-// CountsRequests reports whether requests are to be counted, and a listener serves the counts.
+// CountsRequests reports whether the proxy should count requests. That needs Requests, and at least one metrics listener.
 func (m Metrics) CountsRequests() bool {
 	return m.Requests && (m.Listen != "" || m.Remote.Listen != "")
 }
 
-// Address is Listen, parsed. It is not valid if the listener is off.
+// Address parses Listen. It returns the zero value if the listener is off.
 func (r RemoteMetrics) Address() netip.AddrPort {
 	a, _ := netip.ParseAddrPort(r.Listen) // validate reports the error
 	return a
 }
 
-// metrics keeps the listener on loopback, because the metrics reveal names of hosts and Services, and it has no authentication.
+// validateMetrics requires a loopback address, because this listener has no authentication, and the metrics reveal hostnames and Services.
 func (v *checker) metrics(m *Metrics) {
 	if m.Listen == "" {
 		return
@@ -71,6 +70,7 @@ func (v *checker) metrics(m *Metrics) {
 func (v *checker) remoteMetrics(c *Config) {
 	const prefix = "metrics.remote."
 	r := c.Metrics.Remote
+	// Each pair is a key and its value.
 	for _, file := range [][2]string{{"certificateFile", r.CertificateFile}, {"keyFile", r.KeyFile}, {"clientCAFile", r.ClientCAFile}} {
 		if file[1] != "" {
 			v.match(prefix+file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
@@ -91,7 +91,7 @@ func (v *checker) remoteMetrics(c *Config) {
 	}
 }
 
-// listensAt reports whether the proxy, the VIP process or another listener of the daemon keep a from being bound.
+// conflictsWithListener reports whether the address overlaps with another of headgate's configured listeners.
 func (c *Config) listensAt(a netip.AddrPort) bool {
 	others := slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS, []netip.AddrPort{c.Gossip.Listen, c.VIP.Listen})
 	for _, listen := range []string{c.Metrics.Listen, c.VIP.MetricsListen, c.Webhook.Listen} {

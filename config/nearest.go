@@ -6,7 +6,10 @@ import (
 	"headgate/internal/spelling"
 )
 
-// hint gives ": did you mean …?" when one of the candidates is near, else "".
+// suggestKey returns the end of an error message about an unknown configuration key:
+//   - ": write X" if the candidate X differs only in case or in its section,
+//   - ": did you mean X?" if X is the closest candidate, and about a third of the letters differ at most,
+//   - otherwise a pointer to `headgate help keys`.
 func hint(word string, candidates []string) string {
 	best := ""
 	distance := len(word)/3 + 1

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// parseScalar reads text as a value of type to. Types that it does not know stay text.
+// parseScalar parses one configuration value as the target type. For other types, such as strings, it returns the text unchanged.
 func parseScalar(text string, to reflect.Type) (any, error) {
 	switch to {
 	case reflect.TypeFor[Size]():
@@ -73,7 +73,7 @@ func parsePrefix(text string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// dnsPort is where a name server answers when no port is given (RFC 1035 section 4.2).
+// dnsPort is the default port of a name server (RFC 1035 section 4.2).
 const dnsPort = 53
 
 // parseAddrPort reads address:port. An address alone gets port 0, which only dns.servers allows.

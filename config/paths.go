@@ -8,7 +8,7 @@ import (
 // PathKind says what a path in the configuration leads to.
 type PathKind string
 
-// The kinds of paths. A key gets its kind from the tag "path". A test fails if a key that looks like a path has none.
+// A key declares its kind in the struct tag "path". A test makes sure that every key that looks like a path has this tag.
 const (
 	// InputPath is a file or folder that headgate reads, such as a certificate or the folder of plugins.
 	InputPath PathKind = "input"
@@ -16,7 +16,7 @@ const (
 	CommandPath PathKind = "command"
 	// LogPath is a file that headgate appends to.
 	LogPath PathKind = "log"
-	// InstalledPath belongs to another package, such as nginx.
+	// InstalledPath is a file of another software package, such as the nginx binary.
 	InstalledPath PathKind = "installed"
 	// SearchPath is a Lua search path, such as /opt/lua/?.lua;/usr/share/lua/5.1/?.lua.
 	SearchPath PathKind = "search"
@@ -24,7 +24,7 @@ const (
 	ManagedPath PathKind = "managed"
 )
 
-// NamedPaths are the paths that one key names.
+// NamedPaths holds the paths that are the value of one configuration key.
 type NamedPaths struct {
 	Key   string // such as "acme.caFile", or "bgp.peers.passwordFile" for a field of a list's entry
 	Kind  PathKind
@@ -37,6 +37,7 @@ type NamedPaths struct {
 // key is included without a change here.
 func (c Config) Paths() []NamedPaths { return pathsIn(reflect.ValueOf(c), "") }
 
+// pathsIn collects the paths in a value recursively. key is the value's name in the configuration.
 func pathsIn(value reflect.Value, key string) []NamedPaths {
 	var found []NamedPaths
 	switch {
@@ -61,10 +62,10 @@ func pathsIn(value reflect.Value, key string) []NamedPaths {
 	return found
 }
 
-// pathKindOf returns "" for a field that names no file.
+// pathKindOf returns "" for a field that is not a path.
 func pathKindOf(f reflect.StructField) PathKind { return PathKind(f.Tag.Get("path")) }
 
-// textsOf returns a string that is not empty, or the entries of a list of strings.
+// textsOf returns a []string or string value as a list. An empty string gives nil.
 func textsOf(value reflect.Value) []string {
 	if list, isList := value.Interface().([]string); isList {
 		return list

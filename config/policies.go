@@ -5,8 +5,11 @@ import (
 	"regexp"
 )
 
-// DefaultPolicy gives an EdgePolicy to all Ingresses and routes of some namespaces, to single targets, or to the objects that
-// name the foreign access control that it replaces. docs/reference/adoption.md describes the last two.
+// DefaultPolicy is an entry of the "policies" list in headgate.yaml. It attaches the EdgePolicy named in Use to routes, without
+// editing the routes. The entry selects them in one of three ways (see docs/reference/adoption.md for the last two):
+//   - Namespaces selects all Ingresses and routes in these namespaces.
+//   - Targets names individual objects.
+//   - Replaces names another gateway's access control, such as a Traefik Middleware, and selects the objects that reference it.
 type DefaultPolicy struct {
 	Use        string     `mapstructure:"use" yaml:"use,omitempty" json:"Use"`
 	Namespaces []string   `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"` // nil means all
@@ -21,6 +24,7 @@ func (v *checker) policies(list []DefaultPolicy) { v.policiesAt("policies", list
 func (v *checker) policiesAt(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
+		// Use is optional in an entry with Replaces.
 		if p.Use != "" || len(p.Replaces) == 0 {
 			v.match(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
 		}

@@ -2,7 +2,8 @@ package config
 
 import "net/netip"
 
-// Listeners are the addresses that the proxy accepts on; no address stands in both lists.
+// Listeners is the "listeners" section of headgate.yaml, with the addresses on which the proxy (nginx) accepts connections.
+// An address cannot be in both HTTP and HTTPS. The comments on the fields are published as the configuration reference.
 type Listeners struct {
 	// Where the proxy accepts http. 0.0.0.0 is all of IPv4, [::] all of IPv6.
 	HTTP []netip.AddrPort `mapstructure:"http" default:"0.0.0.0:80, [::]:80" values:"list of address:port" show:"plain" perHost:"true"`
@@ -29,13 +30,13 @@ type Listeners struct {
 // ProxyMode says who runs nginx.
 type ProxyMode string
 
-// The proxy modes: External is a unit of its own that systemd runs, Managed a child of the daemon.
+// With External, systemd runs nginx in a separate unit. With Managed, the daemon runs nginx as a child process.
 const (
 	External ProxyMode = "external"
 	Managed  ProxyMode = "managed"
 )
 
-// Proxy describes the nginx or OpenResty that serves.
+// Proxy is the "proxy" section of headgate.yaml. It says which nginx or OpenResty to run, and which resources it gets.
 type Proxy struct {
 	// external: systemd runs the proxy (headgate-proxy.service). managed: the daemon starts and supervises it, for development and
 	// tests.

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// Quote returns text as a value for a configuration file. It writes JSON, which is a part of YAML.
+// Quote quotes text for the YAML configuration file. It uses JSON syntax, which is valid YAML.
 func Quote(text string) string {
 	out, _ := json.Marshal(text) // every string can be encoded
 	return string(out)
 }
 
-// QuoteList is Quote for a list on one line.
+// QuoteList formats texts as a YAML list on one line, such as ["a", "b"].
 func QuoteList(texts []string) string {
 	quoted := make([]string, len(texts))
 	for i, text := range texts {

@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// renamed lists the keys that have a new name. The former one still works. Files that headgate writes use it, because
-// release 0.2 must be able to read them after a rollback.
+// renamedKeys lists the configuration keys that have been renamed. The former names still work. headgate also uses them in the files
+// that it writes, so that release 0.2 can read these files after a rollback.
 func renamed() []struct{ former, key string } {
 	return []struct{ former, key string }{{"gossip.cluster", "gossip.group"}, {"gossip.peers", "gossip.members"}}
 }
 
-// FormerName is the name of a key in files that headgate writes, and in answers that scripts read.
+// FormerName returns the old name of a renamed key, and any other key unchanged. Use it for generated files and for output that
+// scripts parse.
 func FormerName(key string) string {
 	for _, r := range renamed() {
 		if r.key == key {
@@ -21,7 +22,7 @@ func FormerName(key string) string {
 	return key
 }
 
-// moveRenamed moves the values of former keys to their new names.
+// moveRenamed moves each value from its former key to its new key. It reports an error if both keys are set to different values.
 func (l *loading) moveRenamed(c *Config) (errs []*FieldError) {
 	for _, r := range renamed() {
 		switch {

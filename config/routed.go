@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// RoutedBlock is a route of the upstream router that leads service addresses to a VIP.
+// RoutedBlock is an entry of vip.routed. It declares that the network's router forwards a block of service addresses to one of
+// headgate's virtual IPs (VIPs), for example {to: 198.51.100.0/28, via: 192.0.2.10}.
 type RoutedBlock struct {
 	To  string `mapstructure:"to" json:"To"`
 	Via string `mapstructure:"via" json:"Via"`
@@ -38,7 +39,7 @@ func (v *checker) routed(p *VIP) {
 			v.fail(key+".to", "%s overlaps an earlier block: list each address once", to)
 		}
 		blocks = append(blocks, to)
-		via, _ := netip.ParseAddr(block.Via) // the zero value is no VIP
+		via, _ := netip.ParseAddr(block.Via) // an invalid address matches no VIP, and is reported below
 		isVia := func(text string) bool { vip, err := ParseVIP(text); return err == nil && vip.Addr() == via }
 		if !slices.ContainsFunc(p.All(), func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }) {
 			v.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s", block.Via, to)

@@ -9,18 +9,18 @@ import (
 	"headgate/internal/textfile"
 )
 
-// RuntimeDirOf finds runtimeDir in an invalid configuration, so that a daemon that runs with an older one can be asked. It looks at overrides,
-// the environment, the file and the default. found is false if that value is invalid, too.
+// RuntimeDirOf finds runtimeDir even if the rest of the configuration is invalid, so that commands can still reach the socket of a
+// running daemon. It tries the overrides, the environment, the file and the default. found is false if runtimeDir itself is invalid.
 func RuntimeDirOf(file string, overrides []Override) (dir string, found bool) {
 	return folderOf("runtimeDir", func(c *Config) *string { return &c.RuntimeDir }, file, overrides)
 }
 
-// StateDirOf is the same for stateDir, where the configuration that was accepted last lies.
+// StateDirOf is like RuntimeDirOf for stateDir, which contains a copy of the last valid configuration.
 func StateDirOf(file string, overrides []Override) (dir string, found bool) {
 	return folderOf("stateDir", func(c *Config) *string { return &c.StateDir }, file, overrides)
 }
 
-// folderOf finds the value of a key. field selects its field of a Config.
+// folderOf looks up and validates one folder setting. field returns the field of a Config that belongs to key.
 func folderOf(key string, field func(*Config) *string, file string, overrides []Override) (dir string, found bool) {
 	for _, o := range overrides {
 		if text, isText := o.Value.(string); o.Key == key && isText {
@@ -46,7 +46,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 	return *field(&c), true
 }
 
-// foldersIn reads the two folders from a file that may otherwise be invalid. If it is not YAML, each line is read by itself.
+// foldersIn reads runtimeDir and stateDir from a file. If the file is not valid YAML, it parses only the lines of these two keys.
 func foldersIn(file string) Config {
 	text, err := os.ReadFile(file) //nolint:gosec // the administrator's file
 	if err != nil {
@@ -56,11 +56,11 @@ func foldersIn(file string) Config {
 		RuntimeDir string `yaml:"runtimeDir"`
 		StateDir   string `yaml:"stateDir"`
 	}
-	text, _ = textfile.Decode(text) // what could be read of it counts
+	text, _ = textfile.Decode(text) // after an error, use the part that could be decoded
 	if yaml.Unmarshal(text, &c) != nil {
 		for line := range bytes.Lines(text) {
 			if bytes.HasPrefix(line, []byte("runtimeDir:")) || bytes.HasPrefix(line, []byte("stateDir:")) {
-				_ = yaml.Unmarshal(line, &c) // the mistake may be in this line
+				_ = yaml.Unmarshal(line, &c) // if this line is the broken one, the value stays empty
 			}
 		}
 	}

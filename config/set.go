@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// notAKey is the tag of the fields of Config that nobody can write.
+// notAKey is the mapstructure tag of the internal fields of Config, which users cannot set.
 const notAKey = "-"
 
-// Set gives a key of Keys a value that is written as in the file: the entries of a list, or else one text. Check looks at its range.
+// Set parses and assigns the value of a key, for example Set("proxy.stateMemory", "64MiB"). For a list, pass one text per entry.
+// Set does not validate the value's range; Check does that.
 func (c *Config) Set(key string, texts ...string) error { return setValue(field(c, key), texts) }
 
 func setValue(to reflect.Value, texts []string) error {
@@ -36,20 +37,20 @@ func setScalar(to reflect.Value, text string) error {
 	return err
 }
 
-// Text gives the value of a key for people.
+// Text formats the value of a key for display.
 func (c Config) Text(key string) string { return fmt.Sprint(c.Value(key)) }
 
-// Chosen reports whether the administrator has set a key, so that no ConfigMap may change it.
+// IsSetByAdmin reports whether the administrator has set a key. An ingress-nginx ConfigMap must not override such a key.
 func (c Config) Chosen(key string) bool {
 	return slices.Contains(c.Written, key) || c.Text(key) != Default().Text(key)
 }
 
-// written lists the keys that are given.
+// keysThatAreSet lists all keys for which isSet is true.
 func (l *loading) written() []string {
 	return slices.DeleteFunc(keyNames(), func(key string) bool { return !l.given(key) })
 }
 
-// given reports whether the file, a variable or a flag sets a key.
+// isSet reports whether the file, an environment variable or a flag sets a key.
 func (l *loading) given(key string) bool {
 	_, variable := os.LookupEnv(EnvName(key))
 	return variable || l.lines[strings.ToLower(key)] > 0 || slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })

@@ -7,13 +7,14 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Harmless reports whether no value of a key can hold a secret.
+// IsSafeToShow reports whether a key can never contain a secret: it is a boolean or a number, or has the struct tag show:"plain".
 func Harmless(key string) bool {
 	v := reflect.ValueOf(Default().Value(key))
 	return v.Kind() == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || keyNamed(key).show == "plain"
 }
 
-// Shown is Value for people, with what may be a secret hidden.
+// RedactedValue returns the value of a key for display, with possible secrets replaced by hide. For a key that is tagged as a URL or a
+// header, it hides only the sensitive parts.
 func (c Config) Shown(key string, hide redact.Hider) any {
 	value := c.Value(key)
 	if Harmless(key) {
@@ -32,7 +33,10 @@ func (c Config) Shown(key string, hide redact.Hider) any {
 	}
 	shown := make([]string, list.Len())
 	for i := range shown {
-		if shown[i] = fmt.Sprint(list.Index(i).Interface()); key != "vip.notify" && key != "vip.hook" || i > 0 { // the program is harmless
+		shown[i] = fmt.Sprint(list.Index(i).Interface())
+		// These two keys are command lines. The program is not secret, but its arguments may be.
+		isProgram := i == 0 && (key == "vip.notify" || key == "vip.hook")
+		if !isProgram {
 			shown[i] = show(shown[i])
 		}
 	}
