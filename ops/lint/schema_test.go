@@ -15,6 +15,7 @@ import (
 	"headgate/config"
 )
 
+// lint must report the values that the Kubernetes API server's schema validation would reject, and report each only once.
 func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 	route := func(spec string) string {
 		return "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: r}\nspec: {" + spec + "}"
@@ -25,6 +26,7 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 			"spec: {rules: [{host: %s, http: {paths: [{path: %s, pathType: Prefix, backend: {service: {%s}}}]}}]}", host, path, service)
 	}
 	const web = "name: web, port: {number: 80}"
+	// Each manifest maps to the prefix of the field that must have the error, or to "" if the manifest is valid.
 	for manifest, want := range map[string]string{
 		rule("backendRefs: [{name: web, port: 80}]"):                 "",
 		rule("backendRefs: [{name: web, port: 99999}]"):              "spec.rules[0].backendRefs[0].port",
@@ -48,7 +50,7 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 	}
 }
 
-// crdSchema is the part of an OpenAPI schema that has bounds.
+// crdSchema holds the limits of an OpenAPI schema.
 type crdSchema struct {
 	Minimum, Maximum    *float64
 	MaxItems, MaxLength int
@@ -56,6 +58,7 @@ type crdSchema struct {
 	Items               *crdSchema
 }
 
+// lint has its own copy of Gateway API's limits. This test compares the copy with the CRDs in the gateway-api Go module.
 func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 	module, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api").Output()
 	if err != nil {
@@ -81,6 +84,8 @@ func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 	}
 }
 
+// compareBounds checks recursively that, for each limit in s, a rule accepts the value at the limit and rejects the next value. Rules
+// are keyed by "parent.name", the last two elements of the field's path.
 func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string, s *crdSchema) {
 	expect := func(bound string, inside, outside any) {
 		if rule := rules[parent+"."+name]; rule == nil || rule(inside) != "" || rule(outside) == "" {

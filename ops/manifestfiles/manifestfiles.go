@@ -16,8 +16,8 @@ type SkippedFolder struct {
 	IsLink bool
 }
 
-// List lists the manifests below a folder, without hidden ones, and the folders that it has skipped. A path that is not a folder
-// is returned as the only file.
+// List returns the manifest files below the folder root, except hidden files, and the folders that it skipped. If root is "-"
+// (standard input) or is not a folder, it is returned as the only file.
 func List(root string) (files []string, skipped []SkippedFolder, err error) {
 	if root == "-" || !isFolder(root) { // if the file is missing, reading it reports the error
 		return []string{filepath.Clean(root)}, nil, nil

@@ -13,7 +13,7 @@ import (
 	"headgate/ops/symptoms"
 )
 
-// perKind bounds the items of one topic and severity, so that a thousand broken Ingresses do not hide a certificate.
+// maxItemsPerCategory limits the attention list, so that a thousand broken Ingresses do not hide an expiring certificate.
 const perKind = 5
 
 type kind struct {
@@ -21,10 +21,11 @@ type kind struct {
 	topic    string
 }
 
+// attentionList collects the issues that the dashboard and `headgate top` show as needing an operator's attention.
 type agenda struct {
 	items  []Attention
 	counts map[kind]int
-	more   int
+	more   int // the number of items that exceeded maxItemsPerCategory
 }
 
 // admit counts an item, and reports whether the list has room for it.
@@ -45,7 +46,8 @@ func (a *agenda) add(severity Severity, topic string, describe func() (subject, 
 	}
 }
 
-// attention lists the conditions of the host, the certificates that expire, and the problems of objects.
+// listAttentionItems returns the host's health conditions, the expiring certificates and the problems of Kubernetes objects, with
+// critical items first.
 func attention(f Facts) (items []Attention, more int) {
 	a := &agenda{items: []Attention{}, counts: map[kind]int{}}
 	for _, c := range f.conditions() {
@@ -59,8 +61,8 @@ func attention(f Facts) (items []Attention, more int) {
 	return a.items, a.more
 }
 
-// conditions returns those of the status, except that the failing routes match the traffic that the overview shows. In a group, that is
-// the traffic of all hosts.
+// conditions returns the host's health conditions. It recomputes the conditions about failing routes from the traffic that the
+// overview shows, so that both agree. In a group of hosts, that is the combined traffic of all hosts.
 func (f Facts) conditions() health.List {
 	shown := f.Traffic
 	if f.GroupTraffic != nil {
@@ -72,7 +74,8 @@ func (f Facts) conditions() health.List {
 func (a *agenda) certificates(s admin.Status) {
 	var due []admin.Certificate
 	for _, c := range s.Certificates {
-		if c.ExpiresSoon(s.Time) && !c.NotAfter.IsZero() && strings.Contains(c.ID, "/") { // the generated one has no Secret
+		// The ID of a Secret is "namespace/name". This skips the generated default certificate, whose ID has no slash.
+		if c.ExpiresSoon(s.Time) && !c.NotAfter.IsZero() && strings.Contains(c.ID, "/") {
 			due = append(due, c)
 		}
 	}
@@ -86,10 +89,10 @@ func (a *agenda) certificates(s admin.Status) {
 		}
 		a.add(severity, "certificate", func() (string, string, string) {
 			namespace, name, _ := strings.Cut(c.ID, "/")
-			// For manifests: the two lines of the Secret's data.
+			// The default remedy is for a Secret in a manifest file. It prints the two lines to paste into the file.
 			remedy := `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
 			if namespace == claim.IssuedNamespace {
-				remedy = "headgate certificates" // it says why the certificate is not renewed
+				remedy = "headgate certificates" // headgate obtains this certificate itself; the command shows why it was not renewed
 			} else if s.Source.Kind == "cluster" {
 				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
 					shell.Word(namespace), shell.Word(name))
@@ -112,6 +115,7 @@ func (a *agenda) problems(list []admin.Problem) {
 	}
 }
 
+// whereToEdit returns the remedy for a problem: the position in the manifest file, or a command.
 func whereToEdit(p *admin.Problem) string {
 	if p.Origin != "" {
 		return strings.TrimSuffix(p.Origin+": "+p.Field, ": ")

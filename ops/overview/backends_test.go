@@ -8,6 +8,8 @@ import (
 	"headgate/vip/speaker"
 )
 
+// An upstream ID is "namespace/service/port" with an optional "#variant". The first three upstreams below belong to one Service with
+// one pod. The fourth is an external URL, which must not be counted.
 func TestEachServiceAndPodCountsOnce(t *testing.T) {
 	at := func(id model.UpstreamID, address string) *model.Upstream {
 		return &model.Upstream{ID: id, Peers: []model.Peer{{Address: netip.MustParseAddrPort(address)}}}
@@ -21,6 +23,7 @@ func TestEachServiceAndPodCountsOnce(t *testing.T) {
 	}
 }
 
+// A virtual IP uses ECMP if all hosts announce it (ByAll), and not if only its owner does (ByOwner).
 func TestECMPAddressIsMarked(t *testing.T) {
 	vips := Group{}.describe([]speaker.VIPStatus{{Mode: speaker.ByAll}, {Mode: speaker.ByOwner}})
 	if !vips[0].ECMP || vips[1].ECMP {

@@ -20,31 +20,32 @@ const (
 	drained = "it takes VIPs only if no other host can"
 )
 
-// Facts are what an Overview is made of.
+// Facts is the input from which Of builds the Overview for the dashboard and `headgate top`.
 type Facts struct {
-	// Host is the name of this host, for when no VIP process says it.
+	// Host is the name of this host. It is used if the VIP process reports no name.
 	Host    string
 	Status  admin.Status
 	Group   Group
 	Traffic traffic.Traffic
-	// Upstreams are those of the last build; nil before the first.
+	// Upstreams are the backends in the current routing model. The field is nil until the daemon has built a model.
 	Upstreams []*model.Upstream
-	// Leases say which object has which address of a pool.
+	// Leases record which Gateway or Service holds each address of the address pools.
 	Leases []ipam.Lease
-	// GroupTraffic may be nil.
+	// GroupTraffic is the combined traffic of all hosts. It may be nil.
 	GroupTraffic *traffic.GroupTraffic
-	// Closed says why the gateway itself refuses requests of a route, or returns "".
+	// Closed returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
 	Closed func(traffic.RouteKey) string
 }
 
-// Group is what the VIP process knows. It is empty on a host without VIPs.
+// Group is the state of the hosts that share virtual IP addresses (VIPs), as reported by this host's VIP process. It is empty on a
+// host without VIPs.
 type Group struct {
 	vipclient.Status
-	// Err is why the process does not answer although VIPs are configured.
+	// Err is set if VIPs are configured but the VIP process does not respond.
 	Err error
 }
 
-// Of puts the overview together.
+// Of builds the overview.
 func Of(f Facts) Overview {
 	s := f.Status
 	all := f.Group.VIPs
@@ -75,7 +76,7 @@ func Of(f Facts) Overview {
 	return o
 }
 
-// countBackends counts the distinct Services and pods. Before the first build, only the totals of the state log are known.
+// countBackends counts the distinct Services and pods. Until the daemon has built a model, it uses the totals of the state saved on disk.
 func (f Facts) countBackends() (services, pods int) {
 	if f.Upstreams == nil {
 		return f.Status.Counts.Upstreams, f.Status.Counts.Peers
@@ -83,6 +84,8 @@ func (f Facts) countBackends() (services, pods int) {
 	names := map[string]bool{}
 	addresses := map[netip.Addr]bool{}
 	for _, u := range f.Upstreams {
+		// An ID is "namespace/service/port" with an optional "#variant". A variant that starts with "url" marks a backend that is named by a
+		// URL, and is not a Service.
 		id, variant, _ := strings.Cut(string(u.ID), "#")
 		if strings.HasPrefix(variant, "url") {
 			continue
@@ -95,6 +98,7 @@ func (f Facts) countBackends() (services, pods int) {
 	return len(names), len(addresses)
 }
 
+// localHealth returns the health of this host, and the reason if it is not healthy.
 func (f Facts) health() (health, reason string) {
 	degraded := f.Status.Degraded()
 	switch g := f.Group; {
@@ -114,6 +118,7 @@ func (f Facts) health() (health, reason string) {
 	return "healthy", ""
 }
 
+// memberHealth returns the health of a group member, and the reason if it is not healthy.
 func healthOf(m speaker.MemberStatus) (health, reason string) {
 	switch {
 	case !m.Alive:

@@ -24,12 +24,15 @@ var (
 	now    = time.Date(2026, 1, 1, 3, 0, 0, 0, time.UTC)
 )
 
+// healthyFacts returns the overview's input for a single edge host on which nothing is wrong.
 func healthy() Facts {
 	return Facts{Host: "edge-1", Closed: func(traffic.RouteKey) string { return "" }, Status: admin.Status{
 		Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 	}}
 }
 
+// The group has three hosts: edge-1 is draining, edge-2 owns the virtual IP, and edge-3 is down. In addition, the certificate shop/old
+// expires soon, two Ingresses have problems, and 20% of a route's requests fail.
 func TestATroubledGroup(t *testing.T) {
 	f := healthy()
 	f.Status.Certificates = []admin.Certificate{
@@ -38,6 +41,7 @@ func TestATroubledGroup(t *testing.T) {
 		{ID: "shop/short-lived", NotBefore: now.AddDate(0, 0, -3), NotAfter: now.AddDate(0, 0, 3)},
 	}
 	f.Status.Problems = []admin.Problem{
+		// The name needs shell quoting, and the message has control characters.
 		{Kind: "Ingress", Namespace: "shop", Name: "a;b", Message: "two\nlines\x1b[31m", Warning: true},
 		{Kind: "Ingress", Namespace: "blog", Name: "web", Origin: "blog.yaml:12", Field: "spec.rules[0].host", Message: "write a DNS name"},
 	}
@@ -50,6 +54,7 @@ func TestATroubledGroup(t *testing.T) {
 	}
 	f.Status.Conditions = f.Group.AllConditions()
 	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
+	// A route label consists of the host, the Ingress, the Service and the port.
 	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
 	f.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
 	got, err := json.MarshalIndent(Of(f), "", "  ")
@@ -66,6 +71,7 @@ func TestATroubledGroup(t *testing.T) {
 	}
 }
 
+// Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
 func TestRemedies(t *testing.T) {
 	if o := Of(healthy()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
 		t.Errorf("%+v", o)
@@ -87,6 +93,8 @@ func TestRemedies(t *testing.T) {
 	}
 }
 
+// No host announces the first VIP, and the owner of the second has lost its BGP session. Both VIPs are unreachable, which is critical.
+// The lost session itself is only a warning. Each expected string is "<is critical> <remedy>".
 func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
 	f := healthy()
 	f.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
@@ -104,6 +112,8 @@ func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
 	}
 }
 
+// The gateway "closes" a path, rejecting all its requests, if the path's access check is invalid. The attention item must give that
+// reason for the errors instead of pointing to the Service.
 func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	f := healthy()
 	f.Traffic.Failing = []traffic.RouteFigures{{
@@ -118,6 +128,7 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	}
 }
 
+// The list shows only a few of the 1000 object problems, so that the one tracing error still appears.
 func TestManyProblemsHideNothingElse(t *testing.T) {
 	f := healthy()
 	f.Status.Problems, f.Status.Tracing.Error = slices.Repeat([]admin.Problem{{Name: "a"}}, 1000), "refused"
@@ -126,6 +137,8 @@ func TestManyProblemsHideNothingElse(t *testing.T) {
 	}
 }
 
+// Host b takes over one second after host a fails, which counts as one move. After b fails, the VIP has no owner for almost an hour,
+// which counts as two moves. Each expected string is "from>to reason", newest first.
 func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	var got []string
 	for _, m := range moves([]speaker.OwnerChange{

@@ -1,5 +1,5 @@
-// Package overview summarizes this host and its group: the hosts, the owners of the VIPs and their moves, the traffic, and what needs
-// attention. The dashboard and `headgate top` show it.
+// Package overview summarizes this edge host and the group of hosts with which it shares virtual IP addresses (VIPs). The summary
+// covers host health, VIP owners and moves, traffic, and issues that need attention. The dashboard and `headgate top` show it.
 package overview
 
 import (
@@ -21,22 +21,22 @@ type Overview struct {
 	Source   admin.Source `json:"source"`
 	Revision uint64       `json:"revision"`
 	Counts   admin.Counts `json:"counts"`
-	// Services and Pods count each one once, however many upstreams use it. Hosts that are named by a URL are left out.
+	// Services and Pods count the distinct Services and pods behind all upstreams. Backends that are named by a URL are not counted.
 	Services int `json:"services"`
 	Pods     int `json:"pods"`
-	// Attention is what needs a person, the most urgent first. MoreAttention counts what was left out.
+	// Attention lists the issues that need an operator, the most urgent first. MoreAttention counts the issues omitted from the list.
 	Attention     []Attention `json:"attention"`
 	MoreAttention int         `json:"moreAttention"`
-	// Resources are the finite resources of this host.
+	// Resources shows the usage of this host's limited resources.
 	Resources []admin.Resource `json:"resources,omitempty"`
 	// Clusters is left out unless the configuration lists clusters.
 	Clusters []admin.Cluster `json:"clusters,omitempty"`
-	// Hosts begins with this one.
+	// Hosts lists the members of the group, starting with this host.
 	Hosts []EdgeHost `json:"hosts"`
-	// VIPs are the first 50, and MoreVIPs counts the others.
+	// VIPs holds at most 50 VIPs, and MoreVIPs counts the rest.
 	VIPs     []VIP `json:"vips"`
 	MoreVIPs int   `json:"moreVips"`
-	// Traffic is that of this host. GroupTraffic is left out while no other host is known.
+	// Traffic covers only this host. GroupTraffic covers all hosts, and is omitted while no other host is known.
 	Traffic      traffic.Traffic       `json:"traffic"`
 	GroupTraffic *traffic.GroupTraffic `json:"groupTraffic,omitempty"`
 }
@@ -50,59 +50,59 @@ const (
 	Warning  = health.Warning
 )
 
-// Attention is one thing that needs a person.
+// Attention is one issue that needs an operator.
 type Attention struct {
 	Severity Severity `json:"severity"`
-	// Topic is "host", "vip", "route", "service" or "certificate". Subject names one of them, or is empty.
+	// Topic is "host", "vip", "route", "service" or "certificate". Subject is the name of the affected item, and may be empty.
 	Topic    string `json:"topic"`
 	Subject  string `json:"subject"`
 	Sentence string `json:"sentence"`
-	// Remedy is the command that solves it, or else the one that shows the cause; for a manifest, the file and line to edit.
+	// Remedy is a command that fixes the issue or shows its cause. For an error in a manifest file, it is the file and line to edit.
 	Remedy string `json:"remedy"`
-	// Code is that of the condition. Certificates and the problems of objects have none.
+	// Code identifies the health condition. It is empty for expiring certificates and for problems of objects.
 	Code health.Code `json:"code,omitempty"`
 }
 
-// EdgeHost is a host of the group, as this one sees it.
+// EdgeHost is a member of the group, as seen from this host.
 type EdgeHost struct {
 	Name string `json:"name"`
 	Self bool   `json:"self"`
-	// State is the word that `headgate status` uses. For another host, it covers only what the heartbeats show.
+	// State is the host's state as `headgate status` shows it. For another host, it is based only on that host's heartbeats.
 	State health.State `json:"state"`
 	// Health is the older form of State: "healthy", "degraded", "drained", "unready" or "down".
 	Health string `json:"health"`
 	Reason string `json:"reason,omitempty"`
-	// Grade is the health grade that the host reports of itself. It is left out for a host of release 0.3 or older.
+	// Grade is the host's own rating of how well it can serve. It is omitted if the host runs release 0.3 or older.
 	Grade grade.Assessment `json:"grade,omitzero"`
-	// Since is when it came up or went down.
+	// Since is the time when the host came up or went down.
 	Since time.Time `json:"since,omitzero"`
-	// Owns counts its VIPs.
+	// Owns is the number of VIPs that the host serves.
 	Owns int `json:"owns"`
 }
 
-// VIPs are all VIPs and their last moves.
+// VIPs lists all VIPs and their recent moves between hosts.
 type VIPs struct {
-	// Unavailable says why the VIP process could not be asked, if VIPs are configured.
+	// Unavailable is the error if VIPs are configured but the VIP process does not respond.
 	Unavailable string `json:"unavailable,omitempty"`
 	VIPs        []VIP  `json:"vips"`
-	// Moves are the last ones that this host's VIP process has seen, the newest first.
+	// Moves are the recent changes of owner that this host has seen, the newest first.
 	Moves []VIPMove `json:"moves"`
 	// BGP holds the sessions of this host.
 	BGP []bgpconfig.Session `json:"bgp,omitempty"`
 }
 
-// VIP is one address, or a group that moves together.
+// VIP is one virtual IP address, or several addresses that always move together.
 type VIP struct {
 	Name      string   `json:"name"`
 	Addresses []string `json:"addresses"`
-	// UsedBy names the objects that have these addresses from a pool, such as "Gateway shop/public". Only the overview sets it.
+	// UsedBy names the objects that got these addresses from a pool, such as "Gateway shop/public". It is only set in Overview.VIPs.
 	UsedBy []string `json:"usedBy,omitempty"`
 	// Owner is empty if there is none. Since is when this host first saw that owner.
 	Owner string    `json:"owner"`
 	Since time.Time `json:"since,omitzero"`
 	// ECMP is set if all healthy hosts announce the VIP. It has no single owner, and cannot be moved.
 	ECMP bool `json:"ecmp,omitempty"`
-	// Candidates are in the order of the election, followed by those that are not eligible.
+	// Candidates lists the eligible hosts in the order in which they would be elected, followed by the ineligible hosts.
 	Candidates []Candidate `json:"candidates"`
 }
 
@@ -111,17 +111,17 @@ type Candidate struct {
 	Host     string `json:"host"`
 	Priority int    `json:"priority"`
 	Eligible bool   `json:"eligible"`
-	// Reason says why it is not eligible, or comes last.
+	// Reason says why the host is not eligible, or why it is ranked last.
 	Reason string `json:"reason,omitempty"`
 }
 
-// VIPMove is a change of owner. From or To is empty for nobody.
+// VIPMove is a change of owner. From or To is empty if the VIP had no owner before or after the change.
 type VIPMove struct {
 	Time time.Time `json:"time"`
 	VIP  string    `json:"vip"`
 	From string    `json:"from"`
 	To   string    `json:"to"`
-	// Reason is a word as in logs and metrics, and Sentence explains it.
+	// Reason is the code that logs and metrics use, and Sentence explains it.
 	Reason   string `json:"reason"`
 	Sentence string `json:"sentence"`
 }

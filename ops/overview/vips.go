@@ -11,10 +11,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// failover is how long a VIP may be without an owner for its loss and its takeover to be shown as one move.
+// maxFailoverGap separates a failover from an outage. If a VIP loses its owner and another host takes over within this time, both
+// events are shown as one move.
 const failover = 3 * time.Second
 
-// Owners returns all VIPs with their candidates and moves.
+// Owners returns the group's virtual IP addresses (VIPs), with the host that owns each, the hosts that could take over, and recent moves.
 func (g Group) Owners() VIPs {
 	v := VIPs{VIPs: g.describe(g.VIPs), Moves: moves(g.OwnerChanges), BGP: g.BGP}
 	if g.Err != nil {
@@ -38,7 +39,8 @@ func (g Group) describe(list []speaker.VIPStatus) []VIP {
 	return vips
 }
 
-// nameUsers fills in UsedBy. The name of a VIP from a pool, such as services-ipv4-4, does not say what it is for.
+// fillUsedBy adds the Gateways and Services that hold each VIP's addresses. It is needed because a VIP from an address pool has a
+// generated name, such as services-ipv4-4, that does not say what the VIP is for.
 func nameUsers(vips []VIP, leases []ipam.Lease) {
 	users := map[string][]string{}
 	for _, lease := range leases {
@@ -57,6 +59,8 @@ func nameUsers(vips []VIP, leases []ipam.Lease) {
 	}
 }
 
+// rankCandidates lists the hosts that have the VIP configured. Eligible hosts come first, in election order. Each entry of v.Views is
+// one host's report about the VIP.
 func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {
 	var eligible []election.Candidate
 	var others []Candidate
@@ -64,7 +68,7 @@ func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host
 		host := hosts[view.Host]
 		_, reason := healthOf(host)
 		switch {
-		case !host.Alive || !host.Ready || host.Leaving:
+		case !host.Alive || !host.Ready || host.Leaving: // ineligible, and the host's health is the reason
 		case view.Able:
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining, Level: host.Grade.Grade.Level(),
@@ -85,6 +89,7 @@ func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host
 	return append(list, others...)
 }
 
+// summarizeMoves turns owner changes, oldest first, into moves, newest first. It merges the two changes of a failover into one move.
 func moves(changes []speaker.OwnerChange) []VIPMove {
 	list := make([]VIPMove, 0, len(changes))
 	last := map[string]int{}
@@ -100,6 +105,7 @@ func moves(changes []speaker.OwnerChange) []VIPMove {
 	return list
 }
 
+// describeOwnerChange explains in a sentence why the owner changed. In the texts, "it" is the VIP.
 func why(c speaker.OwnerChange) string {
 	text := string(c.Reason)
 	switch c.Reason {

@@ -1,5 +1,5 @@
-// Package plugintest is `headgate plugin`: it writes a plugin to start from, and runs the cases beside a plugin as real requests through a
-// gateway that exists only for them. docs/reference/plugins.md describes the cases.
+// Package plugintest implements `headgate plugin`. It writes a starter Lua plugin, and tests plugins by sending real requests through
+// a temporary gateway. The test cases are in a YAML file next to the plugin, whose format is described in docs/reference/plugins.md.
 package plugintest
 
 import (
@@ -26,7 +26,7 @@ var templatePlugin []byte
 //go:embed template/plugin.test.yaml
 var templateCases []byte
 
-// CasesOf gives the file with the cases of a plugin's file.
+// CasesPath returns the path of a plugin's test cases, for example "tenant.test.yaml" for "tenant.lua".
 func CasesOf(path string) string {
 	return strings.TrimSuffix(path, pluginfile.Extension) + ".test.yaml"
 }
@@ -47,23 +47,24 @@ type Suite struct {
 	cases  []*testCase
 }
 
+// testCase is one entry of the YAML file.
 type testCase struct {
 	Name     string                       `json:"name"`
 	Config   map[string]any               `json:"config"`
 	Optional bool                         `json:"optional"`
 	Secrets  map[string]map[string]string `json:"secrets"`
-	Claims   map[string]any               `json:"claims"`
+	Claims   map[string]any               `json:"claims"` // if set, the client is authenticated with these JWT claims
 	Request  request                      `json:"request"`
-	Repeat   int                          `json:"repeat"`
-	// Backend and Service are what those answer.
+	Repeat   int                          `json:"repeat"` // how often to send the request; the last response is checked
+	// Backend and Service are the responses of two stub servers: the route's backend, and an external service that the plugin can call.
 	Backend response `json:"backend"`
 	Service response `json:"service"`
 	Expect  struct {
-		expected
-		Backend *expected `json:"backend"`
-		Service *expected `json:"service"`
-		Log     string    `json:"log"`
-		Problem string    `json:"problem"`
+		expected           // the response that the client gets
+		Backend  *expected `json:"backend"` // the request that the backend gets
+		Service  *expected `json:"service"` // the request that the external service gets
+		Log      string    `json:"log"`     // part of a line that the plugin must log
+		Problem  string    `json:"problem"` // part of the error with which Config must be rejected
 	} `json:"expect"`
 }
 
@@ -82,25 +83,25 @@ type response struct {
 	Body    string            `json:"body"`
 }
 
-// expected describes a message. What is not written is not compared.
+// expected describes an expected request or response. Unset fields are not compared.
 type expected struct {
 	Method string `json:"method"`
 	Path   string `json:"path"`
 	Status int    `json:"status"`
-	// Headers has "" for those that must be absent.
+	// In Headers, the value "" means that the header must be absent.
 	Headers  map[string]string `json:"headers"`
 	Body     *string           `json:"body"`
 	Contains string            `json:"contains"`
 }
 
-// message is a request or a response that was seen.
+// message is a request or response that was recorded during a test.
 type message struct {
 	method, path, body string
 	status             int
 	header             http.Header
 }
 
-// Read reads a plugin and its cases. A mistake in the plugin is a *pluginfile.Error.
+// Read reads a plugin and its test cases. If the plugin itself is invalid, the error is a *pluginfile.Error.
 func Read(path string) (*Suite, error) {
 	name, is := strings.CutSuffix(filepath.Base(path), pluginfile.Extension)
 	if !is {
@@ -132,7 +133,7 @@ func (c *testCase) valid() bool {
 	return c.Name != "" && (c.Request.Path == "" || c.Request.Path[0] == '/') && status(c.Backend) && status(c.Service)
 }
 
-// differences compares a message, which is nil if none came.
+// differences lists how actual differs from e. actual is nil if no request arrived. Each line starts with label, such as "backend".
 func (e *expected) differences(of string, m *message) (found []string) {
 	if e == nil {
 		return nil

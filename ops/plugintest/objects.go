@@ -12,9 +12,11 @@ import (
 	"time"
 )
 
+// object is a Kubernetes object, or a part of one, in generic JSON form.
 type object = map[string]any
 
-// The token that carries the claims of a case.
+// If a test case has claims, its request carries them in a JWT in tokenHeader. issuer is the token's issuer and audience, and also the
+// name of the Secret with the signing key.
 const (
 	tokenHeader = "X-Test-Token"
 	issuer      = "headgate-plugin-test"
@@ -22,7 +24,9 @@ const (
 
 func meta(namespace, name string) object { return object{"namespace": namespace, "name": name} }
 
-// manifest gives a case a namespace with a policy, and the host NAMESPACE.test.
+// buildManifest returns the Kubernetes objects for one plugin test case as YAML. Each case has its own namespace, with an Ingress for
+// the host <namespace>.test, an EdgePolicy that runs the plugin, and the case's Secrets. If the case has claims, buildManifest also
+// generates the JWT signing key.
 func (t *trial) manifest() []byte {
 	entry := object{"name": t.plugin.Name, "optional": t.Optional}
 	if t.Config != nil {
@@ -43,12 +47,14 @@ func (t *trial) manifest() []byte {
 	}
 	var documents []string
 	for _, o := range objects {
-		text, _ := json.Marshal(o) // it was read from YAML
+		text, _ := json.Marshal(o) // cannot fail, because the case's values were decoded from YAML
+		// A test case writes "$service" for the URL of the stub server that the plugin can call.
 		documents = append(documents, strings.ReplaceAll(string(text), "$service", "http://"+t.service.address.String()))
 	}
 	return []byte(strings.Join(documents, "\n---\n"))
 }
 
+// routingObjects returns the objects that route <namespace>.test to backend, through the EdgePolicy "test".
 func route(namespace string, backend netip.AddrPort) []object {
 	ingress := meta(namespace, "test")
 	slice := meta(namespace, "backend")
@@ -68,12 +74,12 @@ func route(namespace string, backend netip.AddrPort) []object {
 	}}
 }
 
-// token signs the claims of the case (RFC 7519).
+// signToken returns a JWT (RFC 7519) with the claims of the test case.
 func (t *trial) token() string {
 	claims := object{"sub": "test"}
 	maps.Copy(claims, t.Claims)
 	claims["iss"], claims["aud"], claims["exp"] = issuer, issuer, time.Now().Add(time.Hour).Unix()
-	payload, _ := json.Marshal(claims) // they were read from YAML
+	payload, _ := json.Marshal(claims) // cannot fail, because the claims were decoded from YAML
 	encode := base64.RawURLEncoding.EncodeToString
 	signed := encode([]byte(`{"alg":"HS256"}`)) + "." + encode(payload)
 	mac := hmac.New(sha256.New, []byte(t.key))

@@ -21,8 +21,9 @@ import (
 // path of the proxy's error log.
 type StartGateway func(ctx context.Context, c config.Config, use func(problems []problem.Problem, errorLog string)) error
 
-// Run sends the requests of all suites through a temporary gateway. It returns the result of each case as text, and the number of cases
-// that failed. An error means that the cases could not run, for example because a plugin has a syntax error.
+// Run tests Lua plugins by sending the requests of their test cases through a temporary gateway. It returns the result of each case as
+// text, and the number of cases that failed. An error means that the cases could not run, for example because a plugin has a syntax
+// error.
 func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*Suite) (results string, failures int, err error) {
 	dir, err := os.MkdirTemp("", "headgate-plugin-")
 	if err != nil {
@@ -64,7 +65,8 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 	return report.String(), failures, cmp.Or(err, unloadable)
 }
 
-// configuration is the default one, on a free port of loopback.
+// gatewayConfig returns the configuration of the temporary gateway, and the free loopback address on which it listens. The gateway
+// reads both manifests and plugins from dir.
 func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
 	c := config.Default()
 	free, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
@@ -78,13 +80,14 @@ func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.
 	c.Upstreams.AllowLoopback = true
 	c.Listeners.HTTP = []netip.AddrPort{address}
 	c.Listeners.HTTPS = nil
+	// Let a test case set the client IP through a header.
 	c.TrustedProxies = []netip.Prefix{netip.PrefixFrom(netip.MustParseAddr(proxyAddress), 32)}
 	c.Headers.RealIP = true
 	c.Headers.ForwardedFor = clientHeader
 	return c, address, free.Close()
 }
 
-// mistakeIn finds what the proxy has against a plugin.
+// pluginLoadError returns an error for the first plugin that the proxy could not load, or nil.
 func mistakeIn(problems []problem.Problem, dir string) error {
 	for _, p := range problems {
 		if p.Reason == problem.InvalidPlugin {

@@ -21,16 +21,16 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// requestTimeout bounds a request, and the wait for one that a plugin sends in the background.
+// requestTimeout limits each test request, and also the wait for a request that the plugin sends in the background.
 const requestTimeout = 10 * time.Second
 
-// taskTimeout bounds the wait for the first run of a task, and taskPoll is how often the log is read meanwhile.
+// A plugin can have a background task. taskTimeout limits the wait for its first run, during which the log is read every taskPollInterval.
 const (
 	taskTimeout = time.Minute
 	taskPoll    = 20 * time.Millisecond
 )
 
-// A request with a client IP comes from proxyAddress, which the gateway trusts, and has that IP in clientHeader.
+// To simulate a client IP, a request is sent from proxyAddress, which the gateway trusts as a proxy, with that IP in clientHeader.
 const (
 	proxyAddress = "127.0.0.2"
 	clientHeader = "X-Test-Client"
@@ -42,14 +42,15 @@ const (
 	taskFailed    = "has failed: task: "
 )
 
-// gateway is the one that runs the cases.
+// gateway is the temporary gateway through which the test requests are sent.
 type gateway struct {
 	address  netip.AddrPort
 	errorLog string
 	problems []problem.Problem
 }
 
-// trial is a case with its servers.
+// caseRunner runs one test case of a Lua plugin. It has two stub servers: the route's backend, and an external service that the plugin
+// can call.
 type trial struct {
 	*testCase
 	plugin           *snapshot.Plugin
@@ -66,32 +67,33 @@ func (t *trial) close() {
 	t.service.Close()
 }
 
-// server gives one answer to all requests, and keeps the last of them.
+// stubServer sends the same response to every request, and records the last request.
 type server struct {
 	*httptest.Server
 	address netip.AddrPort
 	last    atomic.Pointer[message]
-	asked   chan struct{} // capacity 1: a signal, not a queue
+	asked   chan struct{} // signals that at least one request has arrived
 }
 
 func serve(answer response) *server {
 	s := &server{asked: make(chan struct{}, 1)}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // a body that breaks off is compared as it is
+		body, _ := io.ReadAll(r.Body) // a truncated body shows up in the comparison
 		s.last.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
 		wakeup.Send(s.asked)
 		for name, value := range answer.Headers {
 			w.Header().Set(name, value)
 		}
 		w.WriteHeader(cmp.Or(answer.Status, http.StatusOK))
-		_, _ = io.WriteString(w, answer.Body) // likewise
+		_, _ = io.WriteString(w, answer.Body) // a truncated body shows up in the comparison
 	}))
 	s.address = netip.MustParseAddrPort(s.Listener.Addr().String())
 	return s
 }
 
-// run returns what is not as expected, and the plugin's lines in the error log.
+// run executes the test case. It returns the unmet expectations, and the lines that the plugin wrote to nginx's error log.
 func (t *trial) run(ctx context.Context, g gateway) (differences, logged []string) {
+	// No request is sent if the plugin's configuration was rejected, or if the case expects it to be rejected.
 	if refusals := t.refusals(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(refusals, containing(t.Expect.Problem)) {
 		return append(refusals, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
 	} else if t.Expect.Problem != "" {
@@ -110,7 +112,9 @@ func (t *trial) run(ctx context.Context, g gateway) (differences, logged []strin
 			differences = []string{err.Error()}
 		}
 	}
-	_, _ = t.send(ctx, g, "unknown.test") // the only worker has run the hook log when it answers this
+	// The plugin's log hook runs after the response was sent. nginx has only one worker here, so the hook has finished once the worker
+	// has responded to another request.
+	_, _ = t.send(ctx, g, "unknown.test")
 	if answer != nil {
 		differences = append(differences, t.Expect.differences("response", answer)...)
 	}
@@ -156,6 +160,7 @@ func containing(part string) func(string) bool {
 	return func(line string) bool { return strings.Contains(line, part) }
 }
 
+// configErrors returns the errors in this case's objects other than the Ingress, such as an invalid plugin configuration.
 func (t *trial) refusals(problems []problem.Problem) (lines []string) {
 	for _, p := range problems {
 		if p.Object.Namespace == t.namespace && p.Object.Kind != "Ingress" && !p.Warning {
@@ -196,6 +201,7 @@ func (t *trial) send(ctx context.Context, g gateway, host string) (*message, err
 	return &message{status: got.StatusCode, header: got.Header, body: string(body)}, nil
 }
 
+// readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.
 func (t *trial) logged(errorLog string) (lines []string) {
 	text, _ := os.ReadFile(errorLog) // nginx may not have written one
 	own := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)

@@ -12,17 +12,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// proxySlice is the shortest time slice that the kernel allows. A process with a shorter slice preempts the running one instead of
-// waiting for the end of its slice (1.4 ms or more). The slice does not change nginx's share of a core.
+// proxyTimeSlice is nginx's CPU scheduler time slice, and the shortest that Linux allows. A short slice lowers latency: nginx preempts
+// a running process instead of waiting 1.4 ms or more for that process's slice to end. nginx's share of the CPU does not change.
 const proxySlice = 100 * time.Microsecond
 
-// startWithSlice calls start on a thread with the given time slice, which child processes inherit. The thread is not reused
-// afterwards. Kernels before 6.12 accept the slice and ignore it (sched_setattr(2), sched-eevdf). If the kernel refuses it,
-// refused gets the error and start runs anyway.
+// startWithTimeSlice calls start on a thread with the given time slice, which child processes inherit. Kernels before 6.12 accept the
+// slice but ignore it (sched_setattr(2), sched-eevdf). If the kernel rejects the slice, onError gets the error and start runs anyway.
 func startWithSlice(slice time.Duration, start func() error, refused func(error)) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked
+		runtime.LockOSThread() // never unlocked, so that Go discards the modified thread
 		if err := setSlice(slice); err != nil {
 			refused(err)
 		}
@@ -43,11 +42,11 @@ func setSlice(slice time.Duration) error {
 	return nil
 }
 
-// raiseSession gives the session of pid the niceness of this process, which is the unit's. With autogroup (sched(7)), only the
-// niceness of the session counts against other services. A negative value needs RLIMIT_NICE or CAP_SYS_NICE. Without autogroup the
-// function does nothing.
+// setSessionNiceness copies this process's niceness, which the systemd unit sets, to the session of pid. With autogroup scheduling
+// (sched(7)), the session's niceness alone decides the priority relative to other services. A negative value needs RLIMIT_NICE or
+// CAP_SYS_NICE. Without autogroup, the function does nothing.
 func raiseSession(ctx context.Context, pid int) error {
-	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host.
+	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host, so retry on EAGAIN.
 	const maxWait = 2 * time.Second
 	const pause = 50 * time.Millisecond
 	attr, err := unix.SchedGetAttr(0, 0)
@@ -74,7 +73,7 @@ func raiseSession(ctx context.Context, pid int) error {
 	}
 }
 
-// launch starts nginx with a raised scheduling priority, or without if the kernel refuses that.
+// launch starts nginx with a raised scheduling priority. If the kernel does not allow that, nginx runs with the normal priority.
 func (u *Proxy) launch(ctx context.Context) error {
 	refused := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
 	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {

@@ -14,32 +14,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// The child process must inherit the scheduler time slice, the caller's thread must keep its own, and the callback's error must be
+// returned.
 func TestStartWithSlice(t *testing.T) {
-	const slice = 3 * time.Millisecond // no kernel's own
+	const slice = 3 * time.Millisecond // differs from the kernel's default
 	own, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if own.Runtime == 0 {
-		t.Skip("Linux before 6.12 has no slices of a process's own")
+		t.Skip("Linux before 6.12 has no per-process time slices")
 	}
 	child := exec.CommandContext(t.Context(), "sleep", "60")
-	wrong := errors.New("what start says")
+	wrong := errors.New("error from the start callback")
 	err = startWithSlice(slice, func() error { return errors.Join(wrong, child.Start()) }, func(err error) { t.Error(err) })
 	if !errors.Is(err, wrong) || child.Process == nil {
-		t.Fatalf("error %v, want start's own", err)
+		t.Fatalf("error %v, want the error from the start callback", err)
 	}
 	defer stop(t, child)
 	got, err := unix.SchedGetAttr(child.Process.Pid, 0)
 	if err != nil || got.Runtime != uint64(slice) || got.Policy != own.Policy || got.Nice != own.Nice {
-		t.Errorf("the child has %+v, %v, want a slice of %s and else %+v", got, err, slice, own)
+		t.Errorf("the child has %+v, %v, want a slice of %s and otherwise %+v", got, err, slice, own)
 	}
 	if now, err := unix.SchedGetAttr(0, 0); err != nil || now.Runtime != own.Runtime {
 		t.Errorf("the thread of the caller has %+v, %v, had %+v", now, err, own)
 	}
 }
 
-// A session of its own begins with niceness 0, whatever its process has.
+// A new session starts with an autogroup niceness of 0, regardless of its process's niceness. It must get the caller's niceness.
 func TestRaiseSession(t *testing.T) {
 	child := exec.CommandContext(t.Context(), "sleep", "60")
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -52,10 +54,10 @@ func TestRaiseSession(t *testing.T) {
 	if err != nil || !strings.HasSuffix(strings.TrimSpace(string(before)), " nice 0") {
 		t.Skipf("this kernel does not group by session here: %q, %v", before, err)
 	}
-	const niceness = 19 // nobody is refused it
+	const niceness = 19 // the lowest priority, which needs no privileges
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // which ends with this goroutine
+		runtime.LockOSThread() // never unlocked, so the low-priority thread ends with this goroutine
 		done <- errors.Join(unix.Setpriority(unix.PRIO_PROCESS, 0, niceness), raiseSession(t.Context(), child.Process.Pid))
 	}()
 	if err := <-done; err != nil {
@@ -82,5 +84,5 @@ func stop(t *testing.T, child *exec.Cmd) {
 	if err := child.Process.Kill(); err != nil {
 		t.Error(err)
 	}
-	_ = child.Wait() // it was killed
+	_ = child.Wait() // the error only says that the process was killed
 }

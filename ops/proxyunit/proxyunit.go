@@ -24,7 +24,7 @@ import (
 // stopTimeout is how long open requests may take when the proxy is stopped. The unit's TimeoutStopSec is longer.
 const stopTimeout = 10 * time.Second
 
-// Proxy is the nginx of the unit.
+// Proxy controls the nginx process of the systemd unit.
 type Proxy struct {
 	config  config.Config
 	paths   assemble.Paths
@@ -33,11 +33,12 @@ type Proxy struct {
 	process nginxproc.Config
 	proxy   *nginxproc.Proxy
 	log     *slog.Logger
-	// refused is the mistake in the configuration file if config is a fallback; otherwise nil.
+	// configErr is set if the configuration file is invalid. config then holds the last accepted configuration.
 	refused error
 }
 
-// Open finds the installed nginx. If c is the last accepted configuration, refused is the mistake in the current file.
+// Open finds the installed nginx. If the configuration file is invalid, pass the last accepted configuration as c and the file's error
+// as configErr.
 func Open(ctx context.Context, c config.Config, refused error, log *slog.Logger) (*Proxy, error) {
 	found, err := nginxproc.Detect(ctx, assemble.Search(c))
 	if err != nil {
@@ -70,6 +71,7 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	if err := u.proxy.ClearSockets(ctx); err != nil {
 		return err
 	}
+	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
 	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied})
 	if err := u.proxy.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
@@ -91,6 +93,7 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 		return nil
 	}
 	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
+	// As a last resort, start nginx without listeners and without included files.
 	cfg.AppliedFile = ""
 	cfg.Layout.Includes = nil
 	conf, _, err := reconcile.LastApplied(cfg)
@@ -100,8 +103,8 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	return u.proxy.Install(ctx, conf)
 }
 
-// installLastApplied writes the nginx.conf for the state that was applied last, with the settings of c. known is false if nothing
-// was ever applied.
+// installLastApplied writes the nginx.conf for the state that the daemon applied last, with the settings of c. everApplied is false if
+// the daemon has never applied any state.
 func (u *Proxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
 ) (cfg reconcile.Config, known bool, err error) {
@@ -115,7 +118,8 @@ func (u *Proxy) installLastApplied(
 	included, unread := includes.Load(u.paths.Includes)
 	cfg.Layout.Includes = included
 	conf, known, err := reconcile.LastApplied(cfg)
-	if err = errors.Join(err, lost, unread); err == nil { // without the ConfigMap or the includes, their restrictions would be missing
+	// Fail closed if the saved ConfigMap or the included files cannot be read, because they may restrict access.
+	if err = errors.Join(err, lost, unread); err == nil {
 		err = u.proxy.Install(ctx, conf)
 	}
 	return cfg, known, err
@@ -123,7 +127,7 @@ func (u *Proxy) installLastApplied(
 
 // Start starts nginx in the background, and returns when nginx is serving.
 func (u *Proxy) Start(ctx context.Context) error {
-	// The daemon's nginx -t creates these folders at each boot, so their repair is not logged.
+	// The daemon's `nginx -t` creates the temporary folders at each boot. Taking ownership of them is therefore routine, and is not logged.
 	if _, err := nginxproc.OwnFolder(u.paths.Temp); err != nil {
 		return err
 	}
@@ -137,8 +141,8 @@ func (u *Proxy) Start(ctx context.Context) error {
 	return u.launch(ctx)
 }
 
-// Reload makes nginx load the nginx.conf on disk. If the daemon has asked for an upgrade, Reload replaces nginx instead. Only then is
-// upgrade not nil, also together with an error.
+// Reload makes nginx load the nginx.conf on disk. If the daemon has requested an upgrade, Reload replaces the running nginx instead.
+// upgrade is non-nil whenever an upgrade was attempted, even if it failed.
 func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err error) {
 	if err := u.RepairFolders(); err != nil {
 		return nil, err
@@ -153,7 +157,7 @@ func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 	return nil, u.proxy.HangUp(ctx)
 }
 
-// Upgrade replaces the running nginx with the one on disk. With force, it does so even if the new nginx fails its trial.
+// Upgrade replaces the running nginx with the binary on disk. With force, it does so even if the new nginx fails its test run.
 func (u *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, error) {
 	if err := u.RepairFolders(); err != nil {
 		return proxyupdate.Result{}, err

@@ -1,5 +1,5 @@
-// Package render renders folders of manifests the way the daemon would, without a proxy: one read, one
-// build, nginx.conf and the objects to push as text without secrets. `headgate render` prints it.
+// Package render shows the configuration that the daemon would generate from folders of manifests, without running a proxy. The output
+// is nginx.conf and the routing state that the daemon would push to nginx, with secrets redacted. `headgate render` prints it.
 package render
 
 import (
@@ -28,20 +28,20 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// Page is what was rendered.
+// Output is the generated configuration and the problems found in the manifests.
 type Page struct {
 	NginxConf string          `json:"nginxConf"`
 	State     json.RawMessage `json:"state"`
 	Problems  []admin.Problem `json:"problems"`
 	// NotValidated are regular expressions that only the proxy can check.
 	NotValidated []string `json:"notValidated"`
-	// NotResolved are names of ExternalName services.
+	// NotResolved are the DNS names of ExternalName Services, which Render does not look up.
 	NotResolved []string `json:"notResolved"`
 
 	hosts, routes int
 }
 
-// Errors counts the problems that are more than warnings.
+// Errors counts the problems that are not warnings.
 func (p Page) Errors() int {
 	n := 0
 	for _, problem := range p.Problems {
@@ -52,12 +52,12 @@ func (p Page) Errors() int {
 	return n
 }
 
-// Summary is one line.
+// Summary returns a line such as "2 hosts, 5 routes".
 func (p Page) Summary() string {
 	return fmt.Sprintf("%s, %s", count(p.hosts, "host"), count(p.routes, "route"))
 }
 
-// Notes are the problems and what could not be checked, a line each.
+// Notes returns one line per problem, followed by lines about the values that could not be checked.
 func (p Page) Notes() []string {
 	var lines []string
 	for _, problem := range p.Problems {
@@ -86,7 +86,8 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 		return Page{}, err
 	}
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
-	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot) // who may not read them sees what is served before the first order
+	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
+	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot)
 	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config
 	options := assemble.Build(c)
@@ -96,7 +97,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	result := builder.Build(snapshot, time.Now())
 	unknown := result.UnknownRegexes
 	if len(unknown) > 0 {
-		// They are taken for good, so that their routes are shown.
+		// Only nginx can validate regular expressions. Mark them as valid (no compile error) and build again, so that their routes are shown.
 		verdicts := make(map[string]string, len(unknown))
 		for _, pattern := range unknown {
 			verdicts[pattern] = ""
@@ -124,7 +125,8 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	return page, nil
 }
 
-// layout is that of this host, as far as it has a proxy; else that of Debian.
+// detectLayout returns the file paths and modules to use in nginx.conf. They come from the installed nginx, or from Debian's defaults
+// if nginx is not installed.
 func layout(ctx context.Context, c config.Config) nginxconf.Layout {
 	p := assemble.PathsOf(c)
 	m := assemble.Machine{
@@ -134,6 +136,7 @@ func layout(ctx context.Context, c config.Config) nginxconf.Layout {
 		Certificate: defaultcert.Files{Certificate: filepath.Join(c.StateDir, "default.crt"), Key: filepath.Join(c.StateDir, "default.key")},
 	}
 	search := assemble.Search(c)
+	// Do not run the nginx binary as root if the daemon's account exists.
 	if a, ok := account.Find("", account.Daemon); ok && os.Geteuid() == 0 {
 		search.As = a.Credential()
 	}

@@ -1,6 +1,6 @@
-// Package routes searches the routes of a model, and describes them with their sources, filters, backends, traffic and problems.
-// It keeps no index: a search reads all routes, which takes milliseconds at 50,000 and costs nothing while nobody asks. The daemon
-// serves it in the API.
+// Package routes searches the routing model, and describes each route with its source object, filters, backends, traffic and problems.
+// The daemon's API serves the results. There is no index, because scanning 50,000 routes takes only milliseconds and costs nothing
+// between searches.
 package routes
 
 import (
@@ -30,40 +30,42 @@ type Route struct {
 	TLS  bool           `json:"tls"`
 	// Class is set if the route is served only on the addresses of that Ingress class.
 	Class model.ClassName `json:"class,omitempty"`
-	// Listener is that of a Gateway, "namespace/gateway/listener", or of a ListenerSet, with "/set" at the end. Port is its port.
+	// Listener and Port are set for Gateway API routes. Listener is "namespace/gateway/listener", and ends in "/set" if it belongs to a
+	// ListenerSet.
 	Listener model.ListenerID `json:"listener,omitempty"`
 	Port     uint16           `json:"port,omitempty"`
-	// When are the conditions on method, headers and query, and Rule is the place in the object: "spec.rules[0]".
+	// When lists the conditions on the method, headers and query. Rule is the rule's position in its object, such as "spec.rules[0]".
 	When string `json:"when,omitempty"`
 	Rule string `json:"rule,omitempty"`
-	// Kind and Object, "namespace/name", are the source of the route.
+	// Kind and Object ("namespace/name") identify the Kubernetes object that defines the route.
 	Kind     string    `json:"kind"`
 	Object   string    `json:"object"`
 	Filters  []string  `json:"filters,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
-	// Policies are the EdgePolicies that apply, "namespace/name", the nearest last.
+	// Policies are the EdgePolicies that apply, as "namespace/name", with the most specific last.
 	Policies []string `json:"policies,omitempty"`
-	// Unavailable says why the route returns 503, or with Invalid 500. With Partly, that holds for one of its backends.
+	// Unavailable says why the route returns an error. The status is 500 if Invalid is set, and 503 otherwise. Partly means that only
+	// some of the route's backends are affected.
 	Unavailable string `json:"unavailable,omitempty"`
 	Invalid     bool   `json:"invalid,omitempty"`
 	Partly      bool   `json:"partly,omitempty"`
-	// Traffic is shared by the paths of one host and one object that lead to the same port of a Service.
+	// Traffic is counted together for all paths with the same host, object and Service port.
 	Traffic traffic.Figures `json:"traffic"`
-	// Problems are those of its object, its Service, its certificate and its policies.
+	// Problems lists the problems of the route's object, Service, certificate and policies.
 	Problems []admin.Problem `json:"problems,omitempty"`
 }
 
 // Backend is an upstream that gets requests of a route.
 type Backend struct {
 	Upstream model.UpstreamID `json:"upstream"`
-	Peers    int              `json:"peers"`
+	Peers    int              `json:"peers"` // the number of endpoints in use
 	// Weight is set where a rule has several backends.
 	Weight *uint32 `json:"weight,omitempty"`
-	// Canary is set for a canary, whose traffic is counted apart.
+	// Canary is set if the backend is a canary, and holds the canary's own traffic statistics.
 	Canary *traffic.Figures `json:"canary,omitempty"`
 }
 
-// Table is what routes are looked up in.
+// Table holds the data for searching and describing routes.
 type Table struct {
 	Model *model.Model
 	// Problems are sorted.
@@ -71,7 +73,7 @@ type Table struct {
 	Traffic  func(model.HostName, ...model.Source) traffic.Figures
 }
 
-// Describe fills in a route that was found.
+// Describe converts a search result into its API form.
 func (t Table) Describe(hit Hit) Route {
 	h := hit.host
 	r := hit.route
@@ -90,9 +92,10 @@ func (t Table) Describe(hit Hit) Route {
 	return out
 }
 
-var tagKey = rand.Text() //nolint:gochecknoglobals // one for the life of the process
+var tagKey = rand.Text() //nolint:gochecknoglobals // must stay the same while the process runs
 
-// conditions hides values that may be tokens. A tag that says nothing about them keeps apart the rules that differ only there.
+// redactedConditions formats the route's match conditions, and hides values that may be tokens. Each hidden value becomes a salted
+// hash, so that rules that differ only in such a value can still be told apart.
 func conditions(r *model.Route) string {
 	return redact.Hider(func(secret string) string {
 		sum := sha256.Sum256([]byte(tagKey + secret))
@@ -115,7 +118,8 @@ func (t Table) unavailable(r *model.Route) string {
 	return r.Unavailable
 }
 
-// Closed says why the gateway itself refuses some of the requests that are counted under key; "" if it refuses none.
+// Closed returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A path
+// is closed if its route is unavailable, or if serving it would bypass the access check of another object.
 func (t Table) Closed(key traffic.RouteKey) string {
 	for _, h := range t.Model.Hosts {
 		if string(h.Name) != key.Host {
@@ -123,7 +127,7 @@ func (t Table) Closed(key traffic.RouteKey) string {
 		}
 		for _, r := range h.Routes {
 			switch {
-			case traffic.ParseLabel(string(traffic.AppendLabel(nil, h.Name, r.Source))) != key:
+			case traffic.ParseLabel(string(traffic.AppendLabel(nil, h.Name, r.Source))) != key: // skip routes with another key
 			case r.Unavailable != "":
 				return r.Match.Path.Value + " is closed: " + r.Unavailable
 			case len(r.Closings) > 0:
@@ -135,6 +139,7 @@ func (t Table) Closed(key traffic.RouteKey) string {
 	return ""
 }
 
+// problems returns the problems of the route's object, Service, certificate and policies.
 func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	namespace, secret, _ := strings.Cut(string(h.Certificate), "/")
 	serviceNamespace, service := r.Source.ServiceName()
@@ -148,7 +153,8 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
 		}
 	}
-	// A backend that is missing concerns the paths without one, not all paths of the object.
+	// Drop the problems that concern other paths of the same object. For a Gateway API route, these are the problems of other rules. For
+	// an Ingress path that has a backend, these are the problems about missing backends.
 	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
 		if r.Rule > 0 {
 			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, r.RuleField())

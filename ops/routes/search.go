@@ -14,19 +14,21 @@ import (
 
 // Query selects and orders routes.
 type Query struct {
-	// Words must all occur, in any case, in host and path, the object, a backend, a filter or a policy.
+	// Words are space-separated, case-insensitive search terms. Each must occur in the route's host and path, or in the name of its
+	// object, a backend, a filter or a policy.
 	Words string
-	// Troubled leaves only the routes that have problems or answer 503.
+	// Troubled selects only the routes that have problems or return 503.
 	Troubled bool
-	// Sort is "rate", "errors" or "p99", the highest first. With "", hosts are sorted by name, and their paths as they are matched.
+	// Sort is "rate", "errors" or "p99", and puts the highest value first. By default, hosts are sorted by name, and their paths are in
+	// matching order.
 	Sort string
 }
 
-// Hit is a route that was found.
+// Hit is one search result.
 type Hit struct {
 	host  *model.Host
 	route *model.Route
-	// variants begin with route: a rule with several backends has one for each.
+	// variants holds all routes of the same rule, starting with route. A rule that splits its traffic has one route per backend.
 	variants []*model.Route
 	rank     float64
 }
@@ -35,7 +37,7 @@ func hitAt(h *model.Host, at int) Hit {
 	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:])}
 }
 
-// Search counts the routes that match, and returns as many of the first ones as are wanted. The error is about the query.
+// Search returns the first limit routes that match q, and the total number of matches. It fails only if q is invalid.
 func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 	rank, known := map[string]func(traffic.Figures) float64{
 		"":       nil,
@@ -47,6 +49,7 @@ func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
 	m := newMatcher(q.Words)
+	// Only the hits with a positive sort value need sorting. All other hits follow them in their original order.
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
 		fits := func(r *model.Route) bool {
@@ -54,6 +57,7 @@ func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 		}
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
+			// A rule with several variants is listed once, at its first variant.
 			if r.Variant.Follows() || !slices.ContainsFunc(hit.variants, fits) {
 				continue
 			}
@@ -72,7 +76,8 @@ func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 	return append(ranked, hits...)[:min(total, wanted)], total, nil
 }
 
-// matcher reuses its buffers for all routes.
+// matcher joins the searchable names of a route into one text, and looks for the search terms in it. It reuses its buffers, so that a
+// search does not allocate for each route.
 type matcher struct {
 	words   [][]byte
 	text    []byte
@@ -82,6 +87,7 @@ type matcher struct {
 func newMatcher(words string) *matcher {
 	m := &matcher{}
 	for _, word := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ToLower(words)))) {
+		// Strip the scheme, so that users can paste a URL.
 		m.words = append(m.words, []byte(strings.TrimPrefix(strings.TrimPrefix(word, "https://"), "http://")))
 	}
 	return m
@@ -118,6 +124,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })
 }
 
+// appendText adds the concatenated parts and a space to the searchable text.
 func (m *matcher) add(parts ...string) {
 	for _, part := range parts {
 		m.text = append(m.text, part...)

@@ -11,7 +11,7 @@ import (
 	"headgate/ops/diff"
 )
 
-// Detail is a route with the settings that are not the default.
+// Detail is the API's detailed view of one route, with its access checks and its non-default settings.
 type Detail struct {
 	Route       Route               `json:"route"`
 	Certificate model.CertificateID `json:"certificate,omitempty"`
@@ -19,13 +19,14 @@ type Detail struct {
 	Settings    []Setting           `json:"settings,omitempty"`
 }
 
-// Setting is named after the annotation that sets it, as in `headgate diff`.
+// Setting is one setting of a route. Its name is the annotation that sets it, such as "proxy-body-size", as in `headgate diff`.
 type Setting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
 }
 
-// Find returns the first route with the same host, class, listener and match, and with the same object if one is named.
+// Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
+// too. The conditions may be in redacted or in plain form.
 func (t Table) Find(like Route) (hit Hit, found bool) {
 	if at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: like.Host, Listener: like.Listener, Class: like.Class}); known {
 		h := t.Model.Hosts[at]
@@ -40,7 +41,7 @@ func (t Table) Find(like Route) (hit Hit, found bool) {
 	return Hit{}, false
 }
 
-// Detail describes a route, but for its settings.
+// Detail describes a route. It leaves Detail.Settings empty; call Settings for them.
 func (t Table) Detail(hit Hit) Detail {
 	d := Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
 	for _, r := range hit.variants {
@@ -49,8 +50,11 @@ func (t Table) Detail(hit Hit) Detail {
 	return d
 }
 
-// Settings describes what the proxy gets for a route. The model must not be an outline. defaultBody is the limit of request bodies
-// where no annotation sets one.
+// Settings lists the non-default settings of a route. It encodes the route as the daemon does for nginx, and then describes the
+// encoded form with the code of `headgate diff`.
+//
+// t.Model must be complete. A model from luastate.Outline lacks the filter settings. defaultMaxBodyBytes is the request body limit
+// that applies without an annotation.
 func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	alone := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
 	host := alone.Hosts[0]
@@ -63,10 +67,12 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		alone.Clients = t.Model.Clients[at : at+1]
 	}
+	// A "pointer" is the name of an encoded object, and a "body" is its JSON.
 	bodies := map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(alone).Objects() {
 		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
 	}
+	// The encoded route refers to proxy settings and TLS identities by ID. The glossary resolves these IDs.
 	glossary := diff.Glossary{
 		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultBody,
 		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
@@ -78,7 +84,7 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	pointer := luastate.HostPointer(host)
 	for i, part := range luastate.Describe(pointer, bodies[pointer], glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
 		for _, s := range part.Settings {
-			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // those two are in the Route
+			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // Route already shows the backend and the source
 				if len(hit.variants) > 1 {
 					s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)
 				}

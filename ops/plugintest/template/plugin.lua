@@ -1,7 +1,7 @@
 -- Tells the backend which tenant a request is for. /usr/share/doc/headgate/reference/plugins.md
 -- lists what a plugin can use.
 return {
-    -- What a policy may write under config. It is checked before the plugin sees it.
+    -- The options that a policy may set under config. headgate validates them for the plugin.
     schema = {
         header = { type = "string", default = "X-Tenant", doc = "the header for the backend" },
         tenants = { type = "list", items = { type = "string" }, required = true,
@@ -10,9 +10,9 @@ return {
 
     -- Runs before the request goes to the backend. The other hooks are header, body and log.
     access = function(r, config)
-        local asked = r.path:match("^/([^/]+)")
+        local requested = r.path:match("^/([^/]+)")
         for _, tenant in ipairs(config.tenants) do
-            if tenant == asked then
+            if tenant == requested then
                 r:set_header(config.header, tenant)
                 return
             end
