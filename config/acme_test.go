@@ -5,8 +5,10 @@ import (
 	"testing"
 )
 
+// TestACMEValidation maps the contents of an "acme" section to a part of the expected error, or to "" if the section is valid.
+// "hidden" stands for a secret that was pasted into the wrong key, and must not appear in any error.
 func TestTheKeysOfACME(t *testing.T) {
-	const update = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k`
+	const update = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k` // each case adds the closing brace
 	for text, want := range map[string]string{
 		`ca: staging, domains: [example.com], namespaces: [shop], eab: {keyID: a, keyFile: /k}`: "",
 		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + update + `}}`:               "",

@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/foreign"
 )
 
+// "Adoption" means serving another gateway's objects during a migration. The key "gateways" lists the adopted Gateways, and "policies"
+// replaces their access control with EdgePolicies. The table maps each invalid configuration to a part of its error.
 func TestMistakesInTheKeysForAdoption(t *testing.T) {
 	replacing := func(fields string) string { return "policies: [{use: a/b, replaces: [{" + fields + "}]}]" }
 	for text, want := range map[string]string{
@@ -36,7 +38,8 @@ func TestMistakesInTheKeysForAdoption(t *testing.T) {
 	}
 }
 
-// About one fingerprint in a thousand would look like a number to YAML, if it could begin with a digit.
+// A fingerprint is a short hash that users copy into the configuration, so YAML must read it as a string even without quotes.
+// If it could begin with a digit, about one fingerprint in a thousand would be read as a number.
 func TestAFingerprintNeedsNoQuotes(t *testing.T) {
 	for i := range 5000 {
 		fingerprint := foreign.AnnotationFingerprint("shop", "haproxy.org/allow-list", strconv.Itoa(i))

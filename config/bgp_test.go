@@ -9,11 +9,14 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// bgpAddresses configures the virtual IPs and the address pools that the advertisements in these tests select.
 const bgpAddresses = `
 vip: {interface: eth0, addresses: [192.0.2.10, "2001:db8::10"], groups: [{name: web, addresses: [192.0.2.11, 192.0.2.12]}]}
 loadBalancer: {pools: [{name: public, addresses: [198.51.100.0/24]}, {name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
 `
 
+// TestBGPPlan checks how each address is announced: by BGP from its current owner, by BGP from all hosts, or by ARP if no
+// advertisement selects it. It also checks that each host gets its own peer, with defaults filled in.
 func TestBGPPlan(t *testing.T) {
 	c, err := Load(write(t, bgpAddresses+`
 bgp:
@@ -41,7 +44,7 @@ bgp:
 		len(second) != 1 || second[0].LocalASN != 64513 || second[0].Address.String() != "[fe80::1%eth0]:179" {
 		t.Errorf("peers: %+v, %+v", first, second)
 	}
-	if got := plan.Advertisements[0].String(); got != "65535:65281 med=0" {
+	if got := plan.Advertisements[0].String(); got != "65535:65281 med=0" { // 65535:65281 is the community no-export
 		t.Errorf("attributes: %s", got)
 	}
 	if !Default().Peering().Empty() {
@@ -49,6 +52,7 @@ bgp:
 	}
 }
 
+// An unnumbered peer is identified only by its interface. "from: arp-owner" announces an address by BGP in addition to ARP.
 func TestUnnumberedPeerAndARPOwner(t *testing.T) {
 	c, err := Load(write(t, bgpAddresses+`
 bgp:
@@ -68,6 +72,7 @@ bgp:
 	}
 }
 
+// TestBGPMistakes maps each invalid "bgp" section to a part of its error. "hidden" stands for a password, which no error may reveal.
 func TestBGPMistakes(t *testing.T) {
 	peer := func(more string) string {
 		return "asn: 1, advertisements: [{}], peers: [{address: 10.0.0.1, asn: 2, " + more + "}]"

@@ -18,6 +18,8 @@ func loadClusters(t *testing.T, text string) (config.Config, error) {
 	return config.Load(file, nil, config.Source)
 }
 
+// With several clusters, the "home" cluster provides the routes. Its kubeconfig may be set at the top level or in its entry, and Load
+// must fill in the other place. By default, the home cluster gets all traffic.
 func TestTheHomeAndTheKeyKubeconfigFillEachOtherIn(t *testing.T) {
 	const green = `{name: green, kubeconfig: /g, namespaces: ["*"]}`
 	for _, text := range []string{
@@ -34,6 +36,7 @@ func TestTheHomeAndTheKeyKubeconfigFillEachOtherIn(t *testing.T) {
 	}
 }
 
+// TestMistakesInClusters maps each invalid "clusters" list to a part of its error.
 func TestMistakesInClusters(t *testing.T) {
 	const blue = "{name: blue, home: true}, "
 	for entries, want := range map[string]string{

@@ -19,7 +19,7 @@ func ParseSize(text string) (Size, error) {
 	return Size(bytes), err
 }
 
-// String gives the size in the largest unit that divides it.
+// String formats the size in the largest unit that gives a whole number.
 func (s Size) String() string { return units.Size(int64(s)) }
 
 // MarshalText implements encoding.TextMarshaler.

@@ -6,16 +6,17 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// SnippetMode says what happens to the snippet annotations of Ingresses.
+// SnippetMode says how to handle ingress-nginx's snippet annotations, which contain raw nginx directives.
+// headgate does not pass them to nginx. It either translates them into its own features, or ignores them.
 type SnippetMode string
 
-// The modes. With IgnoreSnippets, a snippet that restricts access closes its paths.
+// IgnoreSnippets fails closed: if an ignored snippet restricts access, requests for its paths are rejected.
 const (
 	TranslateSnippets SnippetMode = "translate"
 	IgnoreSnippets    SnippetMode = "ignore"
 )
 
-// GlobalSnippets are the administrator's snippets. They are translated whatever the SnippetMode.
+// GlobalSnippets are the administrator's snippets for all Ingresses. They are translated even with IgnoreSnippets.
 type GlobalSnippets struct {
 	// The map, geo, limit_req_zone and limit_conn_zone directives that snippets refer to, as in http-snippet of ingress-nginx.
 	HTTP string `mapstructure:"http" values:"nginx directives"`
@@ -27,8 +28,9 @@ type GlobalSnippets struct {
 	Location string `mapstructure:"location" values:"nginx directives"`
 }
 
-// snippetErrors refuses what would be lost, or would close every Ingress. It is not part of validate: a ConfigMap's snippets are
-// served as far as they can be.
+// snippetErrors reports global snippets that cannot be translated, and so would be dropped or would make every Ingress fail closed.
+// It is separate from validate, which also checks settings from a ConfigMap. A ConfigMap's snippets are applied as far as possible
+// instead.
 func (c Config) snippetErrors() []*FieldError {
 	v := &checker{}
 	s := c.GlobalSnippets

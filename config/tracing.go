@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Tracing says which requests are traced, and where their spans go.
+// Tracing is the "tracing" section of headgate.yaml. It says which requests get OpenTelemetry spans, and where the spans are sent.
 type Tracing struct {
 	// OTLP/HTTP receiver of the spans; a URL without a path gets /v1/traces. Empty: nothing is traced.
 	Endpoint string `mapstructure:"endpoint" values:"http or https URL" example:"http://127.0.0.1:4318" show:"url"`
@@ -70,10 +70,11 @@ type Tracing struct {
 
 var (
 	percentage = regexp.MustCompile(`^(100(\.0{1,4})?|[0-9]{1,2}(\.[0-9]{1,4})?)%$`)
-	spanText   = regexp.MustCompile(`^(\PC{1,16}){1,16}$`) // 1 to 256; compiling {1,256} would take 10 MB at each start
+	// spanText matches 1 to 256 printable characters. The repetition is nested because compiling {1,256} would allocate 10 MB.
+	spanText = regexp.MustCompile(`^(\PC{1,16}){1,16}$`)
 )
 
-// Sampling returns what the proxy needs to know; the zero value if tracing is off.
+// Sampling returns the sampling settings for the proxy, or the zero value if tracing is off.
 func (t Tracing) Sampling() model.Tracing {
 	if t.Endpoint == "" {
 		return model.Tracing{}
@@ -89,6 +90,7 @@ func (v *checker) tracing(t *Tracing) {
 	if t.Endpoint != "" {
 		v.collector(t.Endpoint)
 	}
+	// Each pair is a key and its value.
 	for _, file := range [][2]string{{"tracing.headersFile", t.HeadersFile}, {"tracing.caFile", t.CAFile}} {
 		if file[1] != "" {
 			v.match(file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
@@ -104,7 +106,7 @@ func (v *checker) tracing(t *Tracing) {
 	}
 }
 
-// collector never quotes the value, which may hold a password.
+// validateTracingEndpoint never quotes the URL in an error, because the URL may contain a password.
 func (v *checker) collector(endpoint string) {
 	const key = "tracing.endpoint"
 	u, err := url.Parse(endpoint)

@@ -2,7 +2,8 @@ package config
 
 import "net/netip"
 
-// Upstreams says which addresses may be proxied to, and how where no annotation says otherwise.
+// Upstreams is the "upstreams" section of headgate.yaml. It restricts the addresses to which requests may be proxied, and sets the
+// defaults for timeouts, retries and load balancing. A name in parentheses is the annotation that overrides the default.
 type Upstreams struct {
 	// Allow upstream addresses in 127.0.0.0/8 and ::1. Only for development.
 	AllowLoopback bool `mapstructure:"allowLoopback"`
@@ -68,13 +69,13 @@ type Upstreams struct {
 	EjectMaxTime Duration `mapstructure:"ejectMaxTime" default:"300s" values:"ejectTime–24h"`
 }
 
-// DNS resolves ExternalNames.
+// DNS configures how the names of ExternalName Services are resolved.
 type DNS struct {
 	// Servers that resolve the names of ExternalName Services; empty: those of /etc/resolv.conf.
 	Servers []netip.AddrPort `mapstructure:"servers" values:"list of address or address:port" example:"[10.0.0.53]" change:"restart" show:"plain"`
 }
 
-// HealthChecks says how active health checks are run; what is checked and how, annotations say.
+// HealthChecks has the global limits of active health checks. The checks themselves are configured by annotations.
 type HealthChecks struct {
 	// Maximum number of active health checks that run at the same time for one namespace; all namespaces together can have twice as
 	// many. If all of them wait for time-outs, further checks are late (headgate_health_late_seconds).

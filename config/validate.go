@@ -12,8 +12,8 @@ import (
 	"headgate/gateway/annotations"
 )
 
-// What names may look like. Values that reach nginx.conf (paths, the user) are kept to bytes that mean
-// nothing to nginx.
+// These patterns validate names and paths. Values that are written into nginx.conf, such as paths and the user, may contain no
+// characters that are special to nginx.
 var (
 	dnsLabel       = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 	dnsName        = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$`)
@@ -27,23 +27,25 @@ var (
 	urlPath        = regexp.MustCompile(`^/[!-~]*$`)
 )
 
-// maxRuntimeDir leaves room for "/proxy/control.sock" within the 107 bytes of a unix socket's path (unix(7)),
-// also for the temporary names beside it.
+// maxRuntimeDir is the maximum length of runtimeDir. A Unix socket's path may have 107 bytes (unix(7)), and the rest is needed for
+// names such as "/proxy/control.sock" and their temporary variants.
 const maxRuntimeDir = 80
 
-// checker collects what is wrong.
+// checker collects validation errors, so that all mistakes are reported together.
 type checker struct{ errs []*FieldError }
 
 func (v *checker) fail(key, format string, args ...any) {
 	v.errs = append(v.errs, &FieldError{Key: key, Message: fmt.Sprintf(format, args...)})
 }
 
+// requireMatch records an error unless value matches pattern. want completes the message "<value> is not …".
 func (v *checker) match(key, value string, pattern *regexp.Regexp, want string) {
 	if !pattern.MatchString(value) {
 		v.fail(key, "%q is not %s", value, want)
 	}
 }
 
+// requireEachMatches is like requireMatch for a list, and also rejects duplicates.
 func (v *checker) each(key string, values []string, pattern *regexp.Regexp, want string) {
 	for i, value := range values {
 		v.match(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
@@ -71,8 +73,8 @@ func oneOf[T ~string](v *checker, key string, value T, allowed ...T) {
 	}
 }
 
-// validate checks every value of c by itself and against its neighbours, and fills in what a value implies
-// (port 53 of a name server, absolute manifest paths).
+// validate checks all values of c, and their consistency with each other. It also normalises c: for example, it adds port 53 to name
+// servers and makes manifest paths absolute.
 func validate(c *Config) []*FieldError {
 	v := &checker{}
 	v.declaredValues(c)
@@ -107,7 +109,7 @@ func validate(c *Config) []*FieldError {
 	return v.errs
 }
 
-// declaredValues checks each key that has a tag range or enum.
+// validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum".
 func (v *checker) declaredValues(c *Config) {
 	for _, k := range declared() {
 		value := k.in(c)
@@ -176,7 +178,7 @@ func (v *checker) listeners(l *Listeners) {
 	check("listeners.https", l.HTTPS)
 }
 
-// lacks names what c asks of a host that does not have it.
+// checkSupported reports the settings that this host cannot support, namely IPv6 listeners on a kernel without IPv6.
 func (h Host) lacks(c *Config) []*FieldError {
 	v := &checker{}
 	check := func(key string, list []netip.AddrPort) {
@@ -214,7 +216,7 @@ func (v *checker) proxy(p *Proxy) {
 
 func (v *checker) http(c *Config) {
 	v.each("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
-	within(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second))
+	within(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second)) // ten years
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
 		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
 	}

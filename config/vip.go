@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// Gossip says with whom this host shares VIPs.
+// Gossip is the "gossip" section of headgate.yaml. It defines the group of edge hosts that share virtual IP addresses (VIPs), and that
+// track each other with a gossip protocol. The comments on the fields are published as the configuration reference.
 type Gossip struct {
 	// Name of the group of hosts that share VIPs; the same on all members. Hosts of another group are refused. Release 0.2 only knows
 	// its former name, gossip.cluster, which still works.
@@ -37,12 +38,13 @@ type Gossip struct {
 	// Smallest MTU between the hosts, in bytes; lower it for overlay networks.
 	MTU int `mapstructure:"mtu" default:"1500" range:"1280–9216" change:"restart of headgate-vip"`
 
-	// The former names of two keys; see renamed. Load moves their values to the fields above.
+	// These fields accept the former names of two keys. Load moves their values to Cluster and Peers.
 	FormerGroup   string   `mapstructure:"cluster"`
 	FormerMembers []string `mapstructure:"peers"`
 }
 
-// VIP says which addresses the hosts share, and how.
+// VIP is the "vip" section of headgate.yaml. It lists the shared addresses, and says how they fail over.
+// The host that currently has a VIP is its "owner". The "VIP process" is the service headgate-vip, which manages the addresses.
 type VIP struct {
 	// Interface for the VIPs.
 	Interface string `mapstructure:"interface" values:"interface" example:"eth0" change:"restart of headgate-vip" show:"plain" perHost:"true"`
@@ -123,14 +125,14 @@ type VIP struct {
 	MetricsListen string `mapstructure:"metricsListen" default:"127.0.0.1:9791" values:"loopback address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 }
 
-// The values of VIP.SNAT: the source address that pods see of connections that the kernel forwards.
+// These are the values of VIP.SNAT, which selects the source IP that pods see for TCP and UDP connections.
 const (
 	SNATAuto = "auto"
 	SNATVIP  = "vip"
 	SNATHost = "host"
 )
 
-// VIPGroup is a VIP of several addresses. A zero field is as in VIP.
+// VIPGroup is a set of addresses that move between hosts together. An unset field inherits its value from the VIP section.
 type VIPGroup struct {
 	Name         string   `mapstructure:"name" json:"Name"`
 	Addresses    []string `mapstructure:"addresses" json:"Addresses"`
@@ -140,7 +142,7 @@ type VIPGroup struct {
 	PreemptDelay Duration `mapstructure:"preemptDelay" json:"PreemptDelay"`
 }
 
-// Name is the name of this host: the one that is set, or the host name up to its first dot.
+// Name returns this host's name in the group: gossip.host, or else the system's hostname up to its first dot.
 func (g Gossip) Name() (string, error) {
 	if g.Host != "" {
 		return g.Host, nil
@@ -156,14 +158,14 @@ func (g Gossip) Name() (string, error) {
 	return name, nil
 }
 
-// All gives the VIPs as groups with every field set: the addresses of the list, each a group of its own that has its name,
-// then the groups, and last the control plane's VIP.
+// All returns all VIPs as groups, with inherited fields filled in. First comes one group per entry of vip.addresses, named after the
+// address. Then come vip.groups, and last the VIP of the Kubernetes control plane.
 func (v VIP) All() []VIPGroup {
 	var all []VIPGroup
 	for _, a := range v.Addresses {
 		name, _, _ := strings.Cut(a, "/")
 		if ip, err := netip.ParseAddr(name); err == nil {
-			name = ip.Unmap().String() // the same on all hosts, however it is written
+			name = ip.Unmap().String() // normalise the notation, so that all hosts use the same name
 		}
 		all = append(all, VIPGroup{Name: name, Addresses: []string{a}})
 	}
@@ -187,7 +189,7 @@ func (v VIP) All() []VIPGroup {
 	return all
 }
 
-// Mode says how a plan announces the VIP. All its addresses have the same mode in a valid configuration.
+// Mode returns whether the group is announced by ARP or by BGP. In a valid configuration, all its addresses have the same mode.
 func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	for _, text := range g.Addresses {
 		if p, err := ParseVIP(text); err == nil {
@@ -197,14 +199,14 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	return bgpconfig.ARP
 }
 
-// OnLink returns the VIPs that are announced by ARP and NDP, all as groups.
+// OnLink returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
 func (c Config) OnLink() VIP {
 	v, plan := c.VIP, c.Peering()
 	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
-	return v.WithoutControlPlane() // it is among the groups now
+	return v.WithoutControlPlane() // All has already turned that VIP into a group
 }
 
-// Interfaces are those of all VIPs, sorted. A VIP of BGP may have none.
+// Interfaces returns the sorted network interfaces of all VIPs. A VIP that is announced by BGP may have no interface.
 func (v VIP) Interfaces() []string {
 	var names []string
 	for _, g := range v.All() {
@@ -216,7 +218,7 @@ func (v VIP) Interfaces() []string {
 	return slices.Compact(names)
 }
 
-// ParseVIP reads an address with or without the length of a prefix; without one it is 32 or 128.
+// ParseVIP parses an address with an optional prefix length, which defaults to /32 or /128.
 func ParseVIP(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if a, addrErr := netip.ParseAddr(text); addrErr == nil {
@@ -238,7 +240,6 @@ func ParseVIP(text string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// What names may look like. maxVIPs is what vip/speaker can send to other hosts.
 var (
 	hostName      = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 	groupName     = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)
@@ -246,8 +247,8 @@ var (
 )
 
 const (
-	maxVIPs     = 64
-	maxTogether = 2000 // addresses of all VIPs
+	maxVIPs     = 64   // the most that vip/speaker can report to other hosts
+	maxTogether = 2000 // total over all groups
 )
 
 func (v *checker) gossip(g *Gossip) {
@@ -321,7 +322,7 @@ func (v *checker) vipHook(c *Config) {
 	}
 }
 
-// own refuses VIPs where the address of one host must stand: whoever has the VIP would answer there.
+// rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
 func (v *checker) own(c *Config) {
 	vips := map[netip.Addr]bool{}
 	for _, g := range c.VIP.All() {
@@ -344,7 +345,7 @@ func (v *checker) own(c *Config) {
 	}
 }
 
-// loopback keeps a metrics listener on loopback, as metrics does.
+// requireLoopback checks that a metrics listener is either off or on a loopback address, because it has no authentication.
 func (v *checker) loopback(key, listen string, standard int) {
 	if listen == "" {
 		return
@@ -371,7 +372,7 @@ func (v *checker) groups(p *VIP) {
 	}
 }
 
-// vips checks names, interfaces and addresses of all VIPs against each other.
+// validateAllVIPs checks the interface and the addresses of each VIP, and that no name or address is used twice.
 func (v *checker) vips(p *VIP, plan bgpconfig.Plan) {
 	all := p.All()
 	if len(all) > maxVIPs {
@@ -380,6 +381,7 @@ func (v *checker) vips(p *VIP, plan bgpconfig.Plan) {
 	names := map[string]string{}
 	taken := map[netip.Addr]string{}
 	for i, g := range all {
+		// For error messages, derive the configuration key from the position: All lists addresses, groups, and then the control plane.
 		key := fmt.Sprintf("vip.addresses[%d]", i)
 		at := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
 		iface := "vip.interface"

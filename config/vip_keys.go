@@ -5,21 +5,24 @@ import (
 	"strings"
 )
 
-// WithVIPKeysOf returns c with the values that trusted has for the keys of the VIP process, and the keys that this has changed.
+// WithVIPKeysOf returns a copy of c in which all settings of the VIP process (headgate-vip, which manages the virtual IPs) are taken
+// from trusted. changed lists the keys whose values were replaced.
 func (c Config) WithVIPKeysOf(trusted Config) (result Config, changed []string) {
 	return c.withKeysOf(trusted, func(k Key) bool { return k.Change == ByVIPRestart })
 }
 
-// WithoutHooks returns c without the programs that the VIP process would run, such as vip.notify, and the keys that named one.
+// WithoutHooks returns a copy of c without the programs that the VIP process would run, such as vip.notify. changed lists the cleared
+// keys.
 func (c Config) WithoutHooks() (result Config, changed []string) {
 	return c.withKeysOf(Default(), func(k Key) bool { return k.Change == ByVIPRestart && strings.Contains(k.Values, "program") })
 }
 
+// withKeysOf copies the values of the selected keys from other.
 func (c Config) withKeysOf(other Config, chosen func(Key) bool) (result Config, changed []string) {
 	for _, k := range declared() {
 		own := field(&c, k.Name)
 		theirs := field(&other, k.Name)
-		bothEmpty := own.Kind() == reflect.Slice && own.Len()+theirs.Len() == 0
+		bothEmpty := own.Kind() == reflect.Slice && own.Len()+theirs.Len() == 0 // DeepEqual would distinguish nil from empty
 		if chosen(k) && !bothEmpty && !reflect.DeepEqual(own.Interface(), theirs.Interface()) {
 			changed = append(changed, k.Name)
 			own.Set(theirs)

@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// Webhook is the admission webhook; an empty Listen turns it off.
+// Webhook is the "webhook" section of headgate.yaml. It configures the Kubernetes admission webhook, which validates objects when they
+// are applied. An empty Listen turns it off. A VIP is a virtual IP address that the edge hosts share.
 type Webhook struct {
 	// Where the daemon serves the [admission webhook](../howto/admission-webhook.md); "" turns it off. It needs kubeconfig. Write the
 	// same VIP on all hosts: a host need not hold it to listen on it. Gateways and tcp-services cannot have its port on the hosts'
@@ -26,13 +27,13 @@ type Webhook struct {
 	StrictPathTypes bool `mapstructure:"strictPathTypes" default:"true"`
 }
 
-// Address is Listen, parsed; ok is false while the webhook is off.
+// Address parses Listen. ok is false if the webhook is off or the address is invalid.
 func (w Webhook) Address() (_ netip.AddrPort, ok bool) {
 	a, err := netip.ParseAddrPort(w.Listen)
 	return a, err == nil
 }
 
-// WatchedSecret is Secret, or "" while the webhook is off.
+// WatchedSecret returns the Secret that the daemon must watch, or "" if the webhook is off.
 func (w Webhook) WatchedSecret() string {
 	if w.Listen == "" {
 		return ""
