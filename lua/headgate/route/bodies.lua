@@ -72,24 +72,25 @@ end
 --   file_limit  returns the worker's limit of open files
 function _M.new(deps)
     return setmetatable({
-        most = deps.most, space = deps.space / KIB, counters = deps.counters, free = deps.free, place = deps.place,
+        most = deps.most, space = deps.space / KIB, counters = deps.counters, free = deps.free, request_key = deps.place,
         ends = deps.ends, watch = deps.watch, meta = deps.meta,
         -- By request key: the reserved KiB, the three counters that include them, and whether the body outgrew its space.
         -- `count` is the number of open reservations of all kinds.
-        sizes = {}, all = {}, hosts = {}, namespaces = {}, count = 0, outgrown = {},
+        reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, count = 0, outgrown = {},
         -- The reservations of responses, by request key.
         responses = {},
         -- This worker's contribution to each counter, in KiB.
-        mine = {},
+        worker_kib = {},
         -- This worker's bodies that may need a temporary file: their total, their number per host, and the host per request key.
         files = 0, files_of_host = {}, file_owners = {}, file_limit = deps.file_limit,
     }, mt)
 end
 
+-- Change this worker's part of a shared counter. A counter is nil if the shared memory had no free slot for it.
 local function add(self, counter, kib)
     if counter then
-        self.mine[counter] = (self.mine[counter] or 0) + kib
-        self.counters:set(counter, self.mine[counter])
+        self.worker_kib[counter] = (self.worker_kib[counter] or 0) + kib
+        self.counters:set(counter, self.worker_kib[counter])
     end
 end
 
@@ -113,7 +114,7 @@ end
 
 --- Does a host or a namespace use more than a share of the space that the others leave free?
 local function exceeds_share(self, total_counter, own_counter, share)
-    self.counters:fence()
+    self.counters:fence() -- a memory barrier, so that two workers that reserve at the same time see each other
     local used = sum(self, own_counter)
     local others = sum(self, total_counter) - used
     return used > (self.space - others) * share
@@ -122,51 +123,54 @@ end
 --- Count the bytes received so far of a body of unknown length.
 -- @treturn boolean false if the body no longer fits
 local function grow(self, request_key, bytes, complete)
-    local kib, before = ceil(bytes / KIB), self.sizes[request_key]
+    local kib, previous_kib = ceil(bytes / KIB), self.reserved_kib[request_key]
     if bytes <= UNKNOWN_LENGTH_BYTES then
-        return true
+        return true -- the initial reservation still covers it
     end
+    -- A body that has arrived completely is always accepted.
     local fits = complete or self.free() > 0
-    if before then
-        local total_counter, own_counter = self.all[request_key], self.hosts[request_key]
-        local namespace = self.namespaces[request_key]
-        add(self, total_counter, kib - before)
-        add(self, namespace, kib - before)
-        add(self, own_counter, kib - before)
-        fits = complete or fits and not exceeds_share(self, total_counter, own_counter, HOST_SHARE)
-            and not exceeds_share(self, total_counter, namespace, NAMESPACE_SHARE)
+    if previous_kib then
+        local total_counter, host_counter = self.total_counters[request_key], self.host_counters[request_key]
+        local namespace_counter = self.namespace_counters[request_key]
+        add(self, total_counter, kib - previous_kib)
+        add(self, namespace_counter, kib - previous_kib)
+        add(self, host_counter, kib - previous_kib)
+        fits = complete or fits and not exceeds_share(self, total_counter, host_counter, HOST_SHARE)
+            and not exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE)
         if not fits then -- its file is freed at once, so it must not count against others
             add(self, total_counter, -kib)
-            add(self, namespace, -kib)
-            add(self, own_counter, -kib)
+            add(self, namespace_counter, -kib)
+            add(self, host_counter, -kib)
         end
-        self.sizes[request_key], self.outgrown[request_key] = fits and kib or 0, not fits or nil
+        self.reserved_kib[request_key] = fits and kib or 0
+        self.outgrown[request_key] = not fits or nil
     end
     return fits
 end
 
-local function watch(self)
-    local request_key = self.place()
+local function watch_growth(self)
+    local request_key = self.request_key()
     self.watch(function(bytes, complete) return grow(self, request_key, bytes, complete) end)
 end
 
 --- Did the current request fail for lack of space?
 function _M:lacked_room()
-    return self.outgrown[self.place()]
+    return self.outgrown[self.request_key()]
 end
 
 --- Reserve a file descriptor for the current body. The limit on connections does not cover these,
 -- because a single HTTP/2 connection can carry over a hundred slow uploads.
 -- @treturn boolean false if the host has used up its share
 local function reserve_file(self, host)
-    local request_key = self.place()
+    local request_key = self.request_key()
+    -- Reserve nothing if it would never be released, or if the request already has a file.
     if not self.ends or self.file_owners[request_key] then
         return true
     end
-    self.most_files = self.most_files or self.file_limit() * FILES_SHARE
+    self.max_files = self.max_files or self.file_limit() * FILES_SHARE
     local host_files = self.files_of_host[host] or 0
     local others = self.files - host_files
-    if host_files >= (self.most_files - others) * HOST_FILES_SHARE then
+    if host_files >= (self.max_files - others) * HOST_FILES_SHARE then
         return false
     end
     self.file_owners[request_key] = host
@@ -188,36 +192,39 @@ end
 
 --- @treturn boolean false if the body would take its host or its namespace beyond the share
 local function reserve_space(self, host, length, share, route)
-    local request_key = self.place()
-    if self.sizes[request_key] then
-        return true
+    local request_key = self.request_key()
+    if self.reserved_kib[request_key] then
+        return true -- already reserved by fits()
     elseif length > self.free() * share then
         self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
         return false
     end
     local kib = ceil(length / KIB)
     if not self.ends then
+        -- The reservation would never be released, so only check that this one body fits.
         return kib <= self.space * share
     end
-    local total_counter, own_counter = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
-    local namespace = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
+    local total_counter, host_counter = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    local namespace_counter = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
+    -- Add first and check afterwards, so that two workers cannot both take the last free space.
     add(self, total_counter, kib)
-    add(self, namespace, kib)
-    add(self, own_counter, kib)
-    if exceeds_share(self, total_counter, own_counter, share) or exceeds_share(self, total_counter, namespace, NAMESPACE_SHARE) then
+    add(self, namespace_counter, kib)
+    add(self, host_counter, kib)
+    if exceeds_share(self, total_counter, host_counter, share) or exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE) then
         add(self, total_counter, -kib)
-        add(self, namespace, -kib)
-        add(self, own_counter, -kib)
+        add(self, namespace_counter, -kib)
+        add(self, host_counter, -kib)
         return false
     end
-    self.sizes[request_key], self.all[request_key], self.hosts[request_key] = kib, total_counter, own_counter
-    self.namespaces[request_key] = namespace
+    self.reserved_kib[request_key], self.total_counters[request_key], self.host_counters[request_key] = kib, total_counter, host_counter
+    self.namespace_counters[request_key] = namespace_counter
     self.count = self.count + 1
-    update_largest_user(self, ALL .. "/" .. host, own_counter)
+    update_largest_user(self, ALL .. "/" .. host, host_counter)
     return true
 end
 
---- @treturn number|nil the largest body that a path allows
+--- Return the route's limit for a body, or else the default limit (self.most) if the route has the default profile.
+-- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
     return max_bytes or not profile and self.most > 0 and self.most or nil
 end
@@ -236,7 +243,7 @@ function _M:enter(host, length, max_bytes, profile, route)
     end
     if length < 0 then
         if self.watch and (not max_bytes or max_bytes > UNKNOWN_LENGTH_BYTES) then
-            watch(self)
+            watch_growth(self)
         end
         length = min(max_bytes or UNKNOWN_LENGTH_BYTES, UNKNOWN_LENGTH_BYTES)
     end
@@ -272,15 +279,17 @@ end
 -- @tparam number|nil length of the response, if it is known
 -- @treturn number the bytes that the file may have
 function _M:reserve_response(namespace, max_bytes, length)
-    local request_key = self.place()
+    local request_key = self.request_key()
     local key = RESPONSES .. "/" .. namespace
     local total_counter = self.counters:find(ALL)
     local responses = self.counters:find(RESPONSES)
     local own_counter = self.counters:find(key)
+    -- Give no space if it could not be counted and released, or if the response already has a reservation.
     if not (self.ends and total_counter and responses and own_counter) or self.responses[request_key] then
         return 0
     end
     local budget = min(self.space, self.free() / KIB) / 2
+    -- The namespace may grow to (budget - others) / 2. Its own usage is subtracted twice, because `responses` includes it too.
     local available = min(budget - sum(self, responses) - sum(self, own_counter),
         self.space - sum(self, total_counter)) / 2
     local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
@@ -324,16 +333,16 @@ function _M:leave()
     if self.count == 0 then
         return
     end
-    local request_key = self.place()
+    local request_key = self.request_key()
     release_response(self, request_key)
     release_file(self, request_key)
-    local kib = self.sizes[request_key]
+    local kib = self.reserved_kib[request_key]
     if kib then
-        add(self, self.all[request_key], -kib)
-        add(self, self.hosts[request_key], -kib)
-        add(self, self.namespaces[request_key], -kib)
-        self.namespaces[request_key] = nil
-        self.sizes[request_key], self.all[request_key], self.hosts[request_key] = nil, nil, nil
+        add(self, self.total_counters[request_key], -kib)
+        add(self, self.host_counters[request_key], -kib)
+        add(self, self.namespace_counters[request_key], -kib)
+        self.namespace_counters[request_key] = nil
+        self.reserved_kib[request_key], self.total_counters[request_key], self.host_counters[request_key] = nil, nil, nil
         self.outgrown[request_key] = nil
         self.count = self.count - 1
     end

@@ -21,6 +21,7 @@ function _M.hosts(all, class)
     local suffix = _M.suffix(class)
     return {
         get = function(_, name, stamp) return all:get(name .. suffix, stamp) end,
+        -- held() is like get(), but looks only in this worker's cache.
         held = function(_, name, stamp) return all:held(name .. suffix, stamp) end,
     }
 end

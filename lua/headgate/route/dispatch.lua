@@ -21,7 +21,7 @@ function _M.new(context)
     local get = context.variables.get
     local set = context.variables.set
     local body_length = context.variables.body
-    local limited = context.limited
+    local limited = context.limited -- see limited.lua; nil if no upstream has a concurrency limit
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover
@@ -47,7 +47,7 @@ function _M.new(context)
         end
         if policy then
             set("headgate_policy", policy)
-            upstream.runtime.policies = true
+            upstream.runtime.policies = true -- tells the balancer that it must read $headgate_policy for this upstream
         end
         if route.cookiePath then
             var.headgate_cookie_path = route.cookiePath
@@ -64,6 +64,8 @@ function _M.new(context)
             end
             profile = nil
         end
+        -- An upstream with a concurrency limit (`bounded`) may need a pool without keepalive, and a special location.
+        -- limited.pool and limited.location return nil if the normal pool or location will do.
         local has_limits = limited and upstream.runtime.bounded
         local pool = has_limits and single_use and limited.pool(route)
             or pool_for(upstream, route.pool)

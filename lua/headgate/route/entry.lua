@@ -34,22 +34,24 @@ end
 -- @tparam boolean odd_headers true if nginx accepts names such as X_User, which backends read as X-User
 -- @treturn function|nil function(r); nil if there is nothing to remove
 function _M.build(route, odd_headers)
-    local enter = route.withhold_sessions
-    local declared = {}
+    -- chain(previous, hook, argument) returns a function(r) that calls previous(r) and then hook(argument, r).
+    -- On a route with a login, the chain starts with the function that hides the session cookies.
+    local remove_headers = route.withhold_sessions
+    local declared_names = {}
     for name, checks in pairs(route.credential_headers or NONE) do
-        declared[#declared + 1] = name
+        declared_names[#declared_names + 1] = name
         for _, check in ipairs(checks) do
-            enter = chain(enter, withhold, { name = name, recognizes = check.recognizes })
+            remove_headers = chain(remove_headers, withhold, { name = name, recognizes = check.recognizes })
         end
     end
     for name in pairs(route.identity_headers or NONE) do
-        enter = chain(enter, remove_forged, name)
-        declared[#declared + 1] = name
+        remove_headers = chain(remove_headers, remove_forged, name)
+        declared_names[#declared_names + 1] = name
     end
-    if odd_headers and declared[1] then
-        enter = chain(enter, remove_lookalikes, forwarding.reserved(declared))
+    if odd_headers and declared_names[1] then
+        remove_headers = chain(remove_headers, remove_lookalikes, forwarding.reserved(declared_names))
     end
-    return enter
+    return remove_headers
 end
 
 return _M

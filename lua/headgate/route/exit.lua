@@ -1,7 +1,13 @@
 --- The final safeguard of access control. Before the filters of a route send anything to another server, they call permits().
 -- It verifies that the request has passed, or is exempt from, the checks that the destination requires.
 --
--- access.lua records the progress of the checks in r.step, and the matching entries of policies' `except` lists in r.exemptions.
+-- These fields describe the request's checks:
+--   r.step                  the step of the checks that the request has reached: nil before them, and access.PASSED after all
+--   r.step.owner            where that step was configured; the numbers grow from the host's configuration to access.ROUTE
+--   r.exemptions            for each policy that the request is exempt from, the matching entry of its `except` list
+--   r.exempt_path           the backend path for which an exemption by path was granted
+--   r.route.plan.excepting  for each policy, its whole `except` list
+--
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
 local checks = require "headgate.route.protection.checks"
@@ -21,8 +27,10 @@ end
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
 local function exemptions_hold(r)
     local path = targets.final_path(r)
+    -- A plugin is trusted to choose any path.
     local as_planned = path == r.exempt_path or r.path_set_by_plugin
     for policy, exception in pairs(r.exemptions) do
+        -- Either the original entry still matches, or the policy must exempt the new path too.
         local holds = exceptions.applies(exception, r) and (as_planned or not exception.path)
         if not holds and not exceptions.lists_path(r.route.plan.excepting[policy], r, path) then
             return false
@@ -39,8 +47,10 @@ local function could_request(r, upstream, path)
         end
     end
     local route = r:find_route(path)
+    -- The checks of that path's route matter only if it leads to the same Service. An unavailable route might, so it counts too.
     local may_lead_there = route and (route.unavailable == true
         or route.backend and service_of(route.backend) == service_of(upstream))
+    -- cover() is true if the first set of checks includes the second.
     return not may_lead_there or checks.cover(checks.of(r.route), checks.of(route))
 end
 
@@ -59,6 +69,7 @@ function RULES.copy(r, destination)
     elseif not r.exempt_path then
         return true
     end
+    -- The request has skipped checks because of its path. If the copy goes to another path, no skipped policy may protect that path.
     local path = targets.decoded_path(tostring(destination.target))
     for policy in pairs(path ~= r.exempt_path and r.exemptions or NONE) do
         local entry = r.route.plan.excepting[policy]
@@ -73,6 +84,8 @@ end
 -- must not reach a Service that the route's author has chosen.
 function RULES.error_page(r, destination)
     if destination.protected then
+        -- The page comes from a protected Service. Allow it only if the request has reached its backend (r.forwarded),
+        -- and the client could have requested the page directly.
         return r.forwarded and r.step == access.PASSED
             and could_request(r, destination.id, targets.decoded_path(destination.target))
     end

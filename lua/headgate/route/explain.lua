@@ -8,12 +8,13 @@ local _M = {}
 --- Find the rule of a virtual host that leads to a route. host.paths maps each path to the key of its route in the host table.
 -- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
 -- @treturn string|nil the rule's path; a prefix has no trailing slash
-local function rule(host, route)
-    if route.rule then
+local function find_rule(host, route)
+    if route.rule then -- Gateway API routes and deny prefixes carry their own description
         return route.rule.type, route.rule.path
     elseif route.rest then
         return "rest", ""
     end
+    -- paths.elder holds the exact and prefix paths that are older than the host's regexes.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_key in pairs(paths[kind] or {}) do
@@ -23,20 +24,21 @@ local function rule(host, route)
             end
         end
     end
+    -- Each regex rule is { pattern, route key }.
     for _, regex_rule in ipairs(host.paths.regex or {}) do
         if host[regex_rule[2]] == route then
             return "regex", regex_rule[1]
         end
     end
 end
-_M.rule = rule
+_M.rule = find_rule
 
 --- Describe a route for the report.
 -- @tparam string|nil request_path is reported for paths that a filter serves itself (own_paths.lua), because they share one route
 local function describe(host, route, request_path)
     local kind, path = "exact", request_path
     if not route.own then
-        kind, path = rule(host, route)
+        kind, path = find_rule(host, route)
     end
     return {
         type = kind, path = path, source = route.source,
@@ -63,19 +65,20 @@ function _M.watch(deps)
 
     -- The request handler calls this function first, so it starts a new report.
     function router.host(_, name, stamp)
-        local host, broken, refusal, listener = deps.router:host(name, stamp)
+        -- broken is true if the host could not be loaded. The last result is the Gateway listener, or a text that says why there is none.
+        local host, broken, reject_status, listener_or_reason = deps.router:host(name, stamp)
         report = { revision = deps.revision(), name = name, host = host and host.name, broken = broken }
-        report.closed = refusal == 444 or nil
-        if type(listener) == "table" then
-            report.listener = listener.id
-            if listener.authorities and not listener.optional then
+        report.closed = reject_status == 444 or nil -- 444 makes nginx close the connection without a response
+        if type(listener_or_reason) == "table" then
+            report.listener = listener_or_reason.id
+            if listener_or_reason.authorities and not listener_or_reason.optional then
                 report.notes = { "the listener requires a valid client certificate" }
             end
         else
-            report.refusal = listener
+            report.refusal = listener_or_reason
         end
         deps.publish(report)
-        return host, broken, refusal, listener
+        return host, broken, reject_status, listener_or_reason
     end
 
     function router.match(_, host, path)
@@ -87,6 +90,7 @@ function _M.watch(deps)
         return route, captures, err
     end
 
+    -- Return the host's fallback route, for requests that match no rule.
     function router.rest(_, host)
         local route = deps.router:rest(host)
         report.route = route and describe(host, route)
@@ -94,6 +98,7 @@ function _M.watch(deps)
         return route
     end
 
+    -- Return a rejecting route if the path is under a deny prefix, which means that another rule protects it.
     function router.closing(_, route, path)
         local closed = deps.router:closing(route, path)
         if closed then
@@ -153,6 +158,7 @@ function _M.phase(deps)
     return function(scheme)
         local address = var.proxy_protocol_server_addr or ""
         var.headgate_server_addr = find(address, ":", 1, true) and "[" .. address .. "]" or address
+        -- The scheme "forwarded" means that trusted proxies are configured. Decide the trust by the simulated client IP.
         if scheme == "forwarded" then
             var.headgate_trusted = var.headgate_explain_trusted
         end

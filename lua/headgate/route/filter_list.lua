@@ -4,6 +4,7 @@ local list = {}
 
 local function add(entry, module)
     local handler = require("headgate.filter." .. module)
+    -- `ignored` names the settings that make no difference when the access checks of two routes are compared.
     list[#list + 1] = setmetatable({ handler = handler, ignored = handler.ignored },
         { __index = entry })
     if handler.followed_by then

@@ -28,6 +28,7 @@ function _M.load(pdk)
     local kinds = {}
     for i, filter in ipairs(filter_list) do
         local handler = filter.handler
+        -- If `part` is set, the module runs only on routes whose filter configuration has that field.
         kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
     return kinds
@@ -36,9 +37,11 @@ end
 --- Send any response that precedes the access checks, such as a redirect to HTTPS. Returns true if a response was sent.
 local function respond_before_checks(r, plan)
     local route = r.route
+    -- The "arrived" hooks see the request before any filter has changed it. A hook returns true if it has responded.
     if plan.arrived and plan.arrived(r) or plan.first and plan.first(r) then
         return true
     end
+    -- r.listener is the scheme of the listener. redirected() returns true if it has sent the redirect.
     if route.to_https and r.listener ~= "https"
         and r.phase.redirected(route.to_https, r.get("host"), r.path, r.listener, r.stamp) then
         return true
@@ -58,8 +61,9 @@ end
 -- @tparam table destination see exit.permits()
 -- @treturn boolean true if the request was sent there, or was answered by a check
 local function divert(r, destination)
-    -- An error can occur before the checks, for example from "return 404" in a snippet. The checks of the configuration and the
-    -- Gateway must then run first, before a Service that the route has chosen receives the request.
+    -- An error can occur before the checks, for example from "return 404" in a snippet. r.step is then nil. The checks of the
+    -- configuration and the Gateway (all owners before access.ROUTE) must run before a Service that the route has chosen receives the
+    -- request. That is unnecessary for the administrator's error backend, and for a protected Service, which exit.permits refuses.
     local needs_outer_checks = not (r.step or destination.protected or destination.of_administrator)
     if needs_outer_checks and access.run(r, access.ROUTE - 1) then
         return true
@@ -71,17 +75,18 @@ end
 --- Copy the state from a request's previous route into the new request object, after the request was routed again.
 local function resume(r, earlier)
     r.restarted = true
-    r.carried = earlier.state
-    r.removed = earlier.removed
-    r.withheld = earlier.withheld
-    r.sent_cookies = earlier.sent_cookies
-    r.earlier_step = earlier.step
+    r.carried = earlier.state -- the value that a filter has passed to leave()
+    r.removed = earlier.removed -- forged headers that were removed
+    r.withheld = earlier.withheld -- credential headers that were hidden
+    r.sent_cookies = earlier.sent_cookies -- the Cookie header before session cookies were removed
+    r.earlier_step = earlier.step -- how far the access checks had got
 end
 
 --- Read a body of unknown length now, so that the router can reject it if it is too large. If the balancer rejected it later,
 -- error_page would see a 502. The pcall is needed because lua-nginx-module 0.10.26 cannot read such a body over HTTP/2.
 -- @treturn boolean|nil true if the request was answered
 local function measure_body(r)
+    -- A length of -1 means unknown. A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
     if r.route.maxBody and r.body_length() < 0 and not r:streams() and not r.explaining then
         if not r:reserve_body(-1) then
             return r:answer(507, "no-body-space")
@@ -108,7 +113,8 @@ function _M.new(deps)
     local requests, restarting = {}, {}
     local self = { permits = exit.permits, divert = divert }
 
-    --- @treturn table|false false if this worker cannot run the filters
+    --- Return the plan of the request's route, and build it on first use.
+    -- @treturn table|false false if this worker cannot run the filters
     local function plan_of(r)
         local route = r.route
         if route.plan == nil then
@@ -169,7 +175,7 @@ function _M.new(deps)
     function self.serve(r)
         r.runner = self
         for _, kind in ipairs(deps.kinds) do
-            if kind.name == r.route.own then
+            if kind.name == r.route.own then -- route.own names the filter that owns the path
                 return kind.hooks.serve(setmetatable(r, request_mt))
             end
         end
@@ -184,11 +190,13 @@ function _M.new(deps)
         end
     end
 
+    -- Handle an error status. A filter may supply the error page; otherwise nginx sends its own page.
     function self.error(status)
         local r = requests[request_key()]
         if not (r and r.route.plan.error) then
             return deps.exit(status)
         end
+        -- real_status corrects nginx's 502, for example to 504 after a timeout.
         if not r:error_page(r:real_status(status)) then
             return deps.exit(r.status)
         end
@@ -201,21 +209,27 @@ function _M.new(deps)
         if respond_before_checks(r, plan) or access.run(r, access.ROUTE) then
             return
         end
+        -- If the route was selected by an identity header, the client's value must equal the verified identity.
         if route.matched_identity and matched_identity.is_forged(r) then
             return refuse_at_exit(r, "the rule matches on a header of forward, and the client has "
                 .. "sent a value that the policy has not verified")
         end
+        -- A route with an origin redirects to that origin instead of using a backend.
         if route.origin then
             return phase.elsewhere(route, r.captures, r.path)
         end
+        -- r.intercepts is the set of statuses that have custom error pages.
         if r.intercepts and next(r.intercepts) and measure_body(r) then
             return
         end
         r.stamp = deps.state:stamp() -- the configuration may have changed while a filter was waiting
+        -- Let the filters choose the backend. Then reject a URL that a backend could read as a path with other checks. That can only
+        -- happen if the URL was suspicious from the start (r.judged), or if a snippet has rewritten it (r.rerouted).
         if plan.choose and plan.choose(r)
             or (r.judged or r.rerouted) and phase.ambiguous(r) then
             return
         end
+        -- This only prepares the backend request. nginx sends it after this phase, so the hooks below can still change or stop it.
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
         local responded = plan.send and plan.send(r) -- the response may be an error page from another Service
@@ -223,6 +237,7 @@ function _M.new(deps)
             return refuse_at_exit(r, "a filter has changed the path or the method, so the except "
                 .. "of a policy no longer holds")
         end
+        -- The "ready" hooks see the final request. For example, the cache computes its key there.
         if not responded and plan.ready then
             plan.ready(r)
         end
@@ -248,7 +263,9 @@ function _M.new(deps)
         end
         requests[request_key()] = nil
         run(r, r.usual)
-        return not (r.needs_profile and r.forwarded) -- in that location, run() will not run the filters again
+        -- A plugin sets r.needs_profile for changes that only work in the route's location, such as a new body.
+        -- The filters do not run again there, because the request was unregistered above.
+        return not (r.needs_profile and r.forwarded)
     end
 
     function self.header()
@@ -256,13 +273,14 @@ function _M.new(deps)
         if not r then
             return deps.unknown and deps.unknown()
         elseif r.forwarded and r.route.plan.received then
+            -- The "received" hooks see a backend's response before any "header" hook changes it.
             r.route.plan.received(r)
         end
         local hook = r.route.plan.header
         if hook then
             hook(r)
         end
-        if r.last_changes then -- see r:after_filters
+        if r.last_changes then -- changes that were postponed, so that no filter can undo them
             for _, change in ipairs(r.last_changes) do
                 change()
             end

@@ -23,6 +23,7 @@ local function parse_patterns(list)
     for _, pattern in ipairs(list) do
         local star, regex = match(pattern, "^~(%*?)(.*)$")
         if regex then
+            -- The options of ngx.re: j enables the JIT, o caches the compiled regex, and i ignores case.
             built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
         else
             built.texts[lower(pattern)], built.any_text = true, true
@@ -45,6 +46,7 @@ function _M.build(decoded)
         headers[i] = { name = name, fill = template.compile(value, NGINX_VARIABLES), hsts = hsts }
     end
     return {
+        -- `admitted` is the list of allowed client IPs. `unlogged` has the patterns of URLs that are left out of the access log.
         admitted = decoded.admitted and clients.build(decoded.admitted),
         user_agents = parse_patterns(decoded.userAgents), referers = parse_patterns(decoded.referers),
         unlogged = parse_patterns(decoded.unlogged),
@@ -60,6 +62,7 @@ local function with_request_rules(handler, deps, on_blocked)
         if not list then
             return false
         end
+        -- A span points into nginx's memory, which avoids a copy. span.look_up(table, span) is the equivalent of table[text].
         local text = get(variable, span.of) or ""
         for i = 1, text == "" and 0 or #list do -- as in nginx, no regex matches the empty text
             local found, _, err = deps.re.find(text, list[i][1], list[i][2])
@@ -88,6 +91,7 @@ local function with_request_rules(handler, deps, on_blocked)
         if not rules then
             return reasons.exit(ngx, 503, "not-loaded")
         end
+        -- Compare with true, so that a request is still logged if a regex fails.
         if matches(rules.unlogged, "request_uri") == true then
             ngx.var.headgate_log = "0"
         end
@@ -108,13 +112,14 @@ local function with_route_variables(handler, deps)
     local var, get, router = deps.ngx.var, deps.get, deps.router
     return function(scheme)
         local host = router:host(get("host") or "", deps.state:stamp())
-        local found = host and router:match(host, get("uri", span.of))
-        local source = found and found.source
+        local route = host and router:match(host, get("uri", span.of))
+        local source = route and route.source
         if source then
-            found.rule_path = found.rule_path or select(2, explain.rule(host, found)) or ""
+            -- Look up the path of the route's rule once, and cache it in the route.
+            route.rule_path = route.rule_path or select(2, explain.rule(host, route)) or ""
             var.headgate_route_namespace, var.headgate_route_name = source[2], source[3]
             var.headgate_route_service, var.headgate_route_port = source[4], source[5]
-            var.headgate_route_path = found.rule_path == "" and "/" or found.rule_path
+            var.headgate_route_path = route.rule_path == "" and "/" or route.rule_path
         end
         return handler(scheme)
     end
@@ -168,6 +173,7 @@ function _M.header_filter(deps)
         if not rules then
             return
         end
+        -- Hide headers only in the responses of backends. The exception is Server, which nginx also adds to its own responses.
         local is_proxied = rules.hidden[1] and get("upstream_addr")
         for _, name in ipairs(rules.hidden) do
             if is_proxied or lower(name) == "server" then

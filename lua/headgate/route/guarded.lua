@@ -1,7 +1,17 @@
 --- The slow path of routing, for requests that cannot go straight to a backend. Their route has filters or an IP allow-list, is closed
 -- (it fails closed because of a configuration error), or their URL is ambiguous. request.lua handles all other requests itself.
 --
--- route.steps holds the route's filters, and route.profile names the nginx location that serves the route.
+-- These fields of a route are used here:
+--   steps        the configuration of its filters, by name; steps.rules holds its nginx snippets
+--   profile      the name of the nginx location that serves it
+--   unavailable  true if it is closed
+--   rest         true for the fallback route, which gets the requests that match no rule
+--   clients      the name of its IP allow-list
+--   origin       the origin to which it redirects
+--   own          the filter that serves this path itself
+--   closings     path prefixes that it must reject, because another rule protects them
+--
+-- host.has_login is true if browsers send a login's session cookie to the host. Backends must not see that cookie.
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local matched_identity = require "headgate.route.matched_identity"
@@ -74,7 +84,7 @@ function _M.new(context, deps)
     -- the route's location differs only by Lua phases that this request does not need.
     local function enter_filters(r, maybe_ambiguous)
         local route = r.route
-        if route.steps.rules and type(r.path) ~= "string" then -- snippets work on strings
+        if route.steps.rules and type(r.path) ~= "string" then -- snippets need Lua strings, not spans of nginx's memory
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
         end
@@ -82,17 +92,22 @@ function _M.new(context, deps)
             return respond(503, "not-loaded")
         end
         set_request_id()
+        -- The route was selected by an identity header. Save the client's value, so that it can be verified after the checks.
         if route.matched_identity then
             matched_identity.remember(r)
         end
+        -- Remove forged forwarding headers. Passing r saves their values for the ambiguity check and for snippets.
+        -- The result is true if no header needs special handling, such as Upgrade.
         r.usual = remove_forged(false, (maybe_ambiguous or route.steps.rules) and r)
         filters.enter(r)
         if r.host.has_login and not r.sent_cookies then
-            r.sent_cookies = remove_sessions(find_header) -- a snippet may rewrite to a login's path
+            -- Save the original Cookie header, because a snippet may rewrite the request to a path that needs the login.
+            r.sent_cookies = remove_sessions(find_header)
         end
         if maybe_ambiguous then
-            ambiguity.judge(r) -- before a filter changes the request
+            ambiguity.judge(r) -- records the other interpretations of the URL, before a filter changes it
         end
+        -- Choose the location. Each profile may have a copy that streams large bodies, and a copy for concurrency limits.
         local profile = route.profile
         local length = body_length()
         if length ~= 0 and uploads then
@@ -123,6 +138,7 @@ function _M.new(context, deps)
             if route.rest then
                 respond(404, "no-route")
             else
+                -- Gateway API requires 500 for an invalid route. An Ingress gets 503.
                 respond(route.invalid and 500 or 503, "route-closed")
             end
             return true

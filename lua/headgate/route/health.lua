@@ -26,18 +26,20 @@ end
 function _M.new(deps)
     local ngx = deps.ngx
     return function(host)
+        -- The path points into nginx's memory. Rule out long paths before copying it into a Lua string.
         local path = deps.path()
         if #path > #PATH + 1 then
             return false
         end
         path = tostring(path)
+        -- Route the request as usual if it is for another path, or if the catch-all host serves /healthz itself.
         if path ~= PATH and path ~= PATH .. "/" or host and has_rule(deps.router, host, path) then
             return false
         end
         if deps.note then
             deps.note("the gateway itself answers " .. PATH .. " for names that no Ingress has")
         end
-        ngx.var.headgate_log = "0"
+        ngx.var.headgate_log = "0" -- keeps health checks out of the access log
         respond(ngx, 200, "", "text/plain")
         return true
     end

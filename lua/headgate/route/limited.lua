@@ -14,6 +14,7 @@ local _M = {}
 
 local NONE = {}
 
+-- route.pool identifies the connection pool by the backend's protocol. It is nil for plain HTTP/1.1.
 local function speaks_http2(route)
     return route.pool and find(route.pool, "_grpc", 1, true)
 end
@@ -27,11 +28,13 @@ function _M.new(config, upstreams)
     end
     local self = {}
 
+    -- Report whether an upstream has a concurrency limit. `stamp` identifies the version of the configuration.
     local function has_limits(id, stamp)
         local upstream = id and upstreams:get(id, stamp)
         return upstream and upstream.runtime.bounded
     end
 
+    -- Report whether any backend of the route has a limit: a weighted backend, a canary (a filter in route.steps), or the only backend.
     local function may_reach_limits(route, stamp)
         for _, id in ipairs(route.backends or NONE) do
             if has_limits(id, stamp) then

@@ -15,6 +15,7 @@ local NO_CLAIM = ""
 
 --- @treturn string|nil the lower-case name of the forwarded header that a variable reads
 local function forwarded_header(route, variable)
+    -- route.steps holds the route's filters. The filter "forward" lists the policies that pass identity headers to the backend.
     local forward = route.steps and route.steps.forward
     for _, policy in ipairs(forward and forward.list or NONE) do
         for _, header in ipairs(policy.headers) do
@@ -30,6 +31,7 @@ end
 --- Set route.matched_identity if a pushed rule matches on an identity header of its route.
 function _M.mark(route, rule)
     for _, condition in ipairs(rule.headers or NONE) do
+        -- A condition starts with the header's name. Compare nginx variable names, because X-User and X_User share $http_x_user.
         local variable = header_variable(condition[1])
         local name = forwarded_header(route, variable)
         if name then
