@@ -15,9 +15,10 @@ import (
 	"headgate/component/remotemetrics"
 )
 
+// newTarget describes the metrics endpoint of the host "edge1", with a self-signed certificate for dnsNames.
 func target(t *testing.T, listen string, names ...string) remotemetrics.Target {
 	t.Helper()
-	public, private, _ := ed25519.GenerateKey(nil) // it does not fail
+	public, private, _ := ed25519.GenerateKey(nil) // the system's random source does not fail
 	template := &x509.Certificate{DNSNames: names}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	if err != nil {
@@ -26,7 +27,8 @@ func target(t *testing.T, listen string, names ...string) remotemetrics.Target {
 	return remotemetrics.Target{Host: "edge1", Listen: netip.MustParseAddrPort(listen), Chain: [][]byte{der}}
 }
 
-// operator returns the objects, without the lines of the certificate.
+// renderOperatorManifests returns the YAML that makes the Prometheus Operator scrape the endpoint. The certificate differs in every
+// run, so it is replaced by the word PEM.
 func operator(t *testing.T, to remotemetrics.Target, o Options) string {
 	t.Helper()
 	o.Namespace, o.Credentials = "monitoring", "scraper"
@@ -80,11 +82,15 @@ spec:
         name: headgate-edge1
     serverName: headgate.example.com
 `
+	// By default, Prometheus authenticates with a token. It connects to an IP address, so it needs a serverName that matches the wildcard
+	// certificate.
 	to := target(t, "[2001:db8::11]:9789", "*.example.com")
 	if diff := cmp.Diff(want, operator(t, to, Options{Labels: map[string]string{"release": "stack"}})); diff != "" {
 		t.Error(diff)
 	}
 
+	// Now Prometheus connects by name and authenticates with a client certificate, and the host also exports the metrics of
+	// ingress-nginx, which need relabeling. The CA file contains a key, which must not appear in the output.
 	to.ClientCertificates, to.IngressNginx = true, true
 	withKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: to.Chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
 	got := operator(t, to, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: withKey})
@@ -102,6 +108,7 @@ spec:
 }
 
 func TestMistakes(t *testing.T) {
+	// Each key is a part of the expected error. Empty options fail because Prometheus cannot connect to the listen address 0.0.0.0.
 	for want, o := range map[string]Options{
 		"give --address":                  {},
 		"without a port":                  {Address: "edge1:9789"},

@@ -8,6 +8,7 @@ import (
 	"headgate/internal/metric"
 )
 
+// fromTraffic calls read with the traffic counters of a port. A port for which this host has no counters gets no series.
 func counted(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 	return func(s Service, emit metric.Emit) {
 		if s.Traffic != nil {
@@ -16,6 +17,9 @@ func counted(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 	}
 }
 
+// metricTable defines the Prometheus metrics of the TCP and UDP ports that headgate serves. Each entry has a name, a help text, label
+// names, and a function that emits the values. "Direct return" means that responses go from the Kubernetes node straight to the
+// client, bypassing this host.
 func metricTable() metric.Table[List] {
 	return metric.Table[List]{
 		metric.GaugeVec("headgate_service_ready_peers",
@@ -80,7 +84,8 @@ func portLabels(extra ...string) []string {
 	return append([]string{"namespace", "name", "address", "port", "protocol", "host"}, extra...)
 }
 
-// perPort calls read for each port that is not pending. It supplies the values of portLabels, so read passes only the extra ones.
+// perPort calls read for each port in the list, and skips load balancers that have no port yet (Pending). It supplies the values of
+// the common labels (see portLabels), so read passes only the values of its extra labels.
 func perPort(read func(Service, metric.Emit)) func(List, metric.Emit) {
 	return sumDuplicates(func(list List, emit metric.Emit) {
 		for _, s := range list.Services {

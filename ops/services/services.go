@@ -1,5 +1,8 @@
-// Package services lists the TCP and UDP services of a build, with what the kernel and the stream process have counted for them.
-// `headgate services` prints the list, and explain, diff and the metrics use its words.
+// Package services lists the TCP and UDP services that headgate serves, with their state and their traffic counters. `headgate
+// services` prints the list. `headgate explain`, `headgate diff` and the metrics reuse its descriptions.
+//
+// The input is a build (compose.Result): the routing model that was computed from the Kubernetes objects. In that model, a stream is
+// one forwarded TCP or UDP port, an upstream is a set of backend endpoints, and a peer is one such endpoint.
 package services
 
 import (
@@ -17,15 +20,15 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// List is what `headgate services -o json` prints; fields are only ever added.
+// List is the output of `headgate services -o json`. To keep the format compatible, fields may be added but never removed.
 type List struct {
 	Services []Service `json:"services"`
 	Pools    []Pool    `json:"pools"`
-	// Notes say what could not be read.
+	// Notes tell the user which data could not be read.
 	Notes []string `json:"notes"`
 }
 
-// Service is one port of one address, or a load balancer that has none yet.
+// Service is one port of one address, or a load balancer that has no address or port yet.
 type Service struct {
 	Kind       string `json:"kind"`
 	Namespace  string `json:"namespace"`
@@ -38,26 +41,29 @@ type Service struct {
 	Upstream   string `json:"upstream,omitempty"`
 	Way        Way    `json:"way,omitempty"`
 	State      State  `json:"state"`
-	// Reason says why it is not serving, or not all connections.
+	// Reason says why some or all connections are not served.
 	Reason string `json:"reason,omitempty"`
-	// Ready are those of the Peers that neither drain nor fail their health check.
+	// Peers counts the endpoints. Ready counts the endpoints that neither drain nor fail their health check.
 	Ready int `json:"ready"`
 	Peers int `json:"peers"`
-	// Listener and Backends are set for the route of a Gateway; Upstream is then that of the first usable backend.
+	// Listener and Backends are set only for a Gateway API route. Upstream then names the route's first usable backend.
 	Listener string    `json:"listener,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
-	// Clusters are those of Upstream, if it has several. Ready and Peers count only the clusters that get new connections.
+	// Clusters is set if the endpoints of Upstream are in several clusters. Ready and Peers then count only the endpoints in clusters
+	// that get new connections.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
-	// MoreServerNames counts those beside ServerName.
+	// MoreServerNames is the number of TLS server names in addition to ServerName.
 	MoreServerNames int `json:"moreServerNames,omitempty"`
-	// Nodes get the new connections with the way "direct". NotDirect says why a port that asks for direct return has another way.
+	// Nodes lists the nodes that get new connections if the port uses direct return. NotDirect says why a port that asks for direct
+	// return is served without it.
 	Nodes     []Node `json:"nodes,omitempty"`
 	NotDirect string `json:"notDirect,omitempty"`
-	// Traffic is nil if this host has no figures.
+	// Traffic is nil if this host has no counters for the port.
 	Traffic *Traffic `json:"traffic,omitempty"`
 }
 
-// Backend gets a share of the connections. Without peers, that share is refused.
+// Backend is one backend of a route. It gets a share of the connections according to its weight. If it has no endpoints, those
+// connections are refused.
 type Backend struct {
 	// Upstream is "" for references that cannot be resolved.
 	Upstream string `json:"upstream"`
@@ -65,48 +71,49 @@ type Backend struct {
 	Peers    int    `json:"peers"`
 }
 
-// Node gets packets unchanged, and answers the clients itself.
+// Node is a Kubernetes node that serves a port by direct return: it gets the packets unchanged, and sends responses straight to the
+// clients.
 type Node struct {
 	Address string `json:"address"`
 	Pods    uint16 `json:"pods"`
 }
 
-// Way is what carries the connections.
+// Way names the mechanism that forwards the connections of a port.
 type Way string
 
-// The ways.
+// The forwarding mechanisms.
 const (
-	Kernel  Way = "kernel"
-	Process Way = "process"
-	Direct  Way = "direct" // the kernel, with direct return
+	Kernel  Way = "kernel"  // the kernel forwards the packets
+	Process Way = "process" // headgate's stream process proxies the connections
+	Direct  Way = "direct"  // the kernel forwards the packets, and responses bypass this host (direct return)
 )
 
-// State is what a new connection meets.
+// State says whether a new connection to the service can succeed.
 type State string
 
-// The states.
+// The states of a service.
 const (
 	Serving  State = "serving"
-	Refusing State = "refusing" // there is no peer
-	Pending  State = "pending"  // there is no address or port
-	Failed   State = "failed"   // this host cannot serve it
+	Refusing State = "refusing" // the service has no endpoint
+	Pending  State = "pending"  // the load balancer has no address or port
+	Failed   State = "failed"   // this host cannot serve the port
 	Blocked  State = "blocked"  // a NetworkPolicy or a firewall keeps the connections from the pods
 )
 
-// Traffic is what one host has counted. A UDP flow counts as a connection.
+// Traffic holds one host's counters for a port. A UDP flow counts as a connection.
 type Traffic struct {
 	Active uint64 `json:"active"`
-	// Unprotected are those of Active that would end if the host died.
+	// Unprotected counts the active connections that would end if the host died.
 	Unprotected   uint64 `json:"unprotected"`
 	Connections   uint64 `json:"connections"`
 	ReceivedBytes uint64 `json:"receivedBytes"`
 	SentBytes     uint64 `json:"sentBytes"`
-	// Drops are attempts that reached no peer, and Denied those of them from outside the source ranges.
+	// Drops counts the attempts that reached no endpoint. It includes Denied, the attempts from outside the allowed source ranges.
 	Drops  uint64 `json:"drops"`
 	Denied uint64 `json:"denied"`
 }
 
-// Pool is an address pool.
+// Pool is a set of addresses from which load balancers get their addresses.
 type Pool struct {
 	Name      string   `json:"name"`
 	Addresses []string `json:"addresses"`
@@ -114,10 +121,11 @@ type Pool struct {
 	Used      int      `json:"used"`
 }
 
-// Observer returns the figures of a stream, or nil, and why this host does not serve it, or "".
+// Observer reports the live state of a stream on this host. traffic is nil if there are no counters. failure says why the host cannot
+// serve the stream, and is empty if it can.
 type Observer func(*model.Stream) (traffic *Traffic, failure string)
 
-// Of lists the services of a build by namespace and name. observe may be nil.
+// FromBuild lists the services of a build, sorted by namespace, name and port. observe may be nil.
 func Of(r *compose.Result, observe Observer) List {
 	l := List{Services: []Service{}, Pools: poolsOf(r), Notes: []string{}}
 	listed := map[problem.Object]bool{}
@@ -125,6 +133,7 @@ func Of(r *compose.Result, observe Observer) List {
 		l.Services = append(l.Services, Describe(r, s, observe))
 		listed[problem.Object{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}] = true
 	}
+	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending.
 	for _, lease := range r.Leases {
 		if o := lease.Owner; o.Kind != "Gateway" && !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
 			l.Services = append(l.Services, pending(r, lease))
@@ -136,7 +145,7 @@ func Of(r *compose.Result, observe Observer) List {
 	return l
 }
 
-// Describe makes the entry of one stream. observe may be nil.
+// Describe returns the list entry for one stream. observe may be nil.
 func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	out := Service{
 		Kind: s.Kind, Namespace: s.Namespace, Name: s.Name, Address: s.Address.Addr().String(), Port: s.Address.Port(), Protocol: string(s.Transport),
@@ -158,7 +167,8 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	for _, b := range s.AllBackends() {
 		peers := r.Model.UpstreamNamed(b.Upstream).PeersInUse()
 		for _, p := range peers {
-			if out.Peers++; !p.Draining && !p.Down {
+			out.Peers++
+			if !p.Draining && !p.Down {
 				out.Ready++
 			}
 		}
@@ -166,7 +176,8 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 		if len(peers) == 0 {
 			refused += b.Weight
 		}
-		if out.Upstream = cmp.Or(out.Upstream, string(b.Upstream)); s.Listener != "" {
+		out.Upstream = cmp.Or(out.Upstream, string(b.Upstream))
+		if s.Listener != "" {
 			out.Backends = append(out.Backends, Backend{string(b.Upstream), b.Weight, len(peers)})
 		}
 	}
@@ -181,7 +192,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	case out.Peers == 0:
 		out.State = Refusing
 		out.Reason = "its Service has no ready endpoint for this port and address family"
-	case out.Reason != "":
+	case out.Reason != "": // observe reported a failure
 		out.State = Failed
 	case blocked != "":
 		out.State = Blocked
@@ -194,7 +205,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	return out
 }
 
-// WayOf says what carries the connections of a stream.
+// WayOf says whether the kernel or the stream process forwards the connections of a stream.
 func WayOf(s *model.Stream) Way {
 	if s.InKernel() {
 		return Kernel
@@ -202,6 +213,7 @@ func WayOf(s *model.Stream) Way {
 	return Process
 }
 
+// formatShare formats weight as a share of the total weight of the stream's backends, such as "25%".
 func percent(s *model.Stream, weight uint32) string {
 	total := 0.0
 	for _, b := range s.AllBackends() {
@@ -229,7 +241,7 @@ func Targets(s *model.Stream) []string {
 	return lines
 }
 
-// Features names what is done to the connections of a stream.
+// Features describes the options that are enabled for a stream, such as "passes TLS through".
 func Features(s *model.Stream) []string {
 	var list []string
 	for _, f := range []struct {
@@ -257,6 +269,7 @@ func URL(s *model.Stream) string {
 	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
 }
 
+// describePending returns the list entry for a load balancer that serves no port, with the most specific reason that is known.
 func pending(r *compose.Result, lease ipam.Lease) Service {
 	s := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
@@ -280,6 +293,7 @@ func pending(r *compose.Result, lease ipam.Lease) Service {
 	return s
 }
 
+// describePools lists the address pools with their usage. An address that several load balancers share counts once.
 func poolsOf(r *compose.Result) []Pool {
 	used := map[string]int{}
 	counted := map[netip.Addr]bool{}
@@ -302,7 +316,7 @@ func poolsOf(r *compose.Result) []Pool {
 	return pools
 }
 
-// Only keeps the services of one "namespace" or "namespace/name".
+// FilterByName returns a copy of the list with only the services that match name, which is "namespace" or "namespace/name".
 func (l List) Only(name string) List {
 	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool { return name != s.Namespace && name != s.Namespace+"/"+s.Name })
 	return l

@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Terminal prompts the user.
+// Terminal asks the user the interactive questions of `headgate init` and `headgate join`.
 type Terminal struct {
 	in  *bufio.Reader
 	out io.Writer
 }
 
-// NewTerminal asks on out and reads answers, a line each, from in.
+// NewTerminal returns a Terminal that writes questions to out, and reads one line per answer from in.
 func NewTerminal(in io.Reader, out io.Writer) *Terminal { return &Terminal{bufio.NewReader(in), out} }
 
 // IsTerminal reports whether r is a terminal.
@@ -28,20 +28,21 @@ func IsTerminal(r io.Reader) bool {
 	if !ok {
 		return false
 	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS) //nolint:gosec // a file descriptor fits
+	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS) //nolint:gosec // a file descriptor fits in an int
 	return err == nil
 }
 
-// ErrNoAnswer reports that the input ended, or the person gave up (Ctrl-C), before a question was answered.
+// ErrNoAnswer reports that the input ended, or that the user pressed Ctrl-C, before a question was answered.
 var ErrNoAnswer = errors.New("no answer: nothing is written")
 
-// line reads a line, or returns when ctx ends. A read from a terminal cannot be canceled, so the process must then exit soon.
+// readLine reads a line, or returns early when ctx is canceled. A read from a terminal cannot be interrupted, so cancellation leaves a
+// goroutine behind, and the process must exit soon.
 func (t *Terminal) line(ctx context.Context) (string, error) {
 	type read struct {
 		text string
 		err  error
 	}
-	got := make(chan read, 1) // the receiver may have returned
+	got := make(chan read, 1) // buffered, because the receiver may have returned
 	go func() {
 		text, err := t.in.ReadString('\n')
 		got <- read{text, err}
@@ -55,8 +56,8 @@ func (t *Terminal) line(ctx context.Context) (string, error) {
 	}
 }
 
-// Ask prompts until check accepts the answer, and prints the errors of check. An empty answer means otherwise. Ask returns
-// ErrNoAnswer when the input or ctx ends.
+// Ask repeats the question until validate accepts the answer, and prints each validation error. An empty answer selects defaultAnswer.
+// Ask returns ErrNoAnswer if the input ends or ctx is canceled.
 func (t *Terminal) Ask(ctx context.Context, question, otherwise string, check func(string) error) (string, error) {
 	for {
 		hint := ""
@@ -84,7 +85,7 @@ func (t *Terminal) Ask(ctx context.Context, question, otherwise string, check fu
 	}
 }
 
-// Path expands a leading "~/", as a shell does.
+// ExpandHome replaces a leading "~/" by the user's home directory, as a shell does.
 func Path(answer string) string {
 	rest, ok := strings.CutPrefix(answer, "~/")
 	home, err := os.UserHomeDir()
@@ -94,7 +95,7 @@ func Path(answer string) string {
 	return filepath.Join(home, rest)
 }
 
-// Words splits an answer that is a list: at commas and spaces.
+// SplitList splits an answer such as "a, b c" at commas, spaces and tabs.
 func Words(answer string) []string {
 	return strings.FieldsFunc(answer, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' })
 }

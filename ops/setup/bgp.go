@@ -10,26 +10,30 @@ import (
 	"headgate/config"
 )
 
-// Routers are the answers about BGP. The zero value changes nothing.
+// Routers holds the BGP options of `headgate init` and `headgate join`: the routers to which this host announces its virtual IP
+// addresses (VIPs). The zero value leaves the BGP configuration unchanged.
 type Routers struct {
 	Addresses []string
-	// ASN is that of this host, PeerASN that of the routers.
+	// ASN is the autonomous system number of this host, and PeerASN is the number of the routers.
 	ASN, PeerASN int
 }
 
-// Into replaces the peers of b, and has all hosts announce all addresses unless b says otherwise.
+// ApplyTo returns bgp with its peers replaced by the routers. If bgp has no advertisements yet, it gets one that makes every host
+// announce every address.
 func (r Routers) Into(b config.BGP) (config.BGP, error) {
 	if r.ASN != 0 {
 		b.ASN = r.ASN
 	}
 	switch {
 	case len(r.Addresses) == 0 && r.PeerASN == 0 && (r.ASN == 0 || len(b.Peers) > 0):
-		return b, nil
+		return b, nil // no option was given, or only a new local ASN for the existing peers
 	case len(r.Addresses) == 0 || r.PeerASN == 0 || b.ASN == 0:
 		return b, errors.New("--bgp-peer, --bgp-peer-asn and --bgp-asn belong together: give all three")
 	}
+	// The new peers inherit settings such as the hold time from the first old peer, because the routers of different subnets are usually
+	// configured alike.
 	var like config.BGPPeer
-	if len(b.Peers) > 0 { // the routers of another subnet are usually set up alike
+	if len(b.Peers) > 0 {
 		like = b.Peers[0]
 	}
 	b.Peers = nil
@@ -47,7 +51,9 @@ func (r Routers) Into(b config.BGP) (config.BGP, error) {
 	return b, nil
 }
 
-// shared leaves out what belongs to one host, and the pools, which a join string does not have. It returns nil without peers.
+// bgpForJoinString returns the BGP settings for a join string, the token that passes the shared configuration to a new host. It leaves
+// out source addresses, which differ per host, and references to address pools, which the token does not carry. It returns nil if
+// there are no peers.
 func shared(b config.BGP) *config.BGP {
 	if len(b.Peers) == 0 {
 		return nil
@@ -65,7 +71,9 @@ func shared(b config.BGP) *config.BGP {
 	return out
 }
 
-// Neighbours are addresses in whose network the interface for the VIPs lies: the VIPs of ARP, or else the routers, those on a link first.
+// InterfaceHints returns addresses from which the caller can choose the network interface for the VIPs: the right interface is in the
+// same subnet. These are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is the first directly
+// connected router, or all routers if none is directly connected.
 func Neighbours(v config.VIP, b config.BGP) (addresses []string) {
 	for _, g := range (config.Config{VIP: v, BGP: b}).OnLink().All() {
 		addresses = append(addresses, g.Addresses...)
@@ -73,9 +81,9 @@ func Neighbours(v config.VIP, b config.BGP) (addresses []string) {
 	if len(addresses) > 0 || len(v.All()) == 0 {
 		return addresses
 	}
-	all, _ := Interfaces() // the caller asks again, and reports it
+	all, _ := Interfaces() // the caller lists the interfaces again, and reports the error then
 	for _, p := range b.Peers {
-		if p.Address == "" { // an unnumbered peer
+		if p.Address == "" { // an unnumbered peer, which is identified by its interface
 			continue
 		}
 		if _, err := InterfaceOf(all, p.Address); err == nil {
@@ -86,6 +94,7 @@ func Neighbours(v config.VIP, b config.BGP) (addresses []string) {
 	return addresses
 }
 
+// writeBGP appends the bgp section of headgate.yaml, if there are peers.
 func writeBGP(b *bytes.Buffer, bgp config.BGP) {
 	if len(bgp.Peers) == 0 {
 		return
@@ -94,6 +103,6 @@ func writeBGP(b *bytes.Buffer, bgp config.BGP) {
 	encoder := yaml.NewEncoder(b)
 	encoder.SetIndent(2)
 	if err := errors.Join(encoder.Encode(map[string]config.BGP{"bgp": bgp}), encoder.Close()); err != nil {
-		panic(err) // strings and numbers can be written
+		panic(err) // encoding strings and numbers cannot fail
 	}
 }

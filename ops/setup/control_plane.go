@@ -10,8 +10,9 @@ import (
 	"headgate/config"
 )
 
-// ParseControlPlane reads the value of --control-plane, such as "192.0.2.9=192.0.2.21,192.0.2.22", and returns nil for an empty one.
-// The VIP may have a port. Answers.Compose validates the addresses.
+// ParseControlPlane parses the value of --control-plane, which sets up a load balancer for the Kubernetes API servers. The value has
+// the form VIP=NODES, such as "192.0.2.9=192.0.2.21,192.0.2.22". The VIP (virtual IP address) may have a port. The result is nil if
+// neither a value nor extra ports are given. Answers.BuildConfig validates the addresses later.
 func ParseControlPlane(value string, extraPorts []int) (*config.ControlPlane, error) {
 	if value == "" && len(extraPorts) == 0 {
 		return nil, nil
@@ -39,6 +40,7 @@ func WithControlPlane(v config.VIP, plane *config.ControlPlane) config.VIP {
 	return v
 }
 
+// writeControlPlane appends the vip.controlPlane section of headgate.yaml, if the load balancer is enabled.
 func writeControlPlane(b *bytes.Buffer, plane config.ControlPlane) {
 	if !plane.Enabled() {
 		return

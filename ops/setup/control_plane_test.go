@@ -10,6 +10,9 @@ import (
 	"headgate/group/gossip"
 )
 
+// Two hosts are set up as the load balancer for the API servers of a Kubernetes cluster that does not exist yet, so neither has a
+// kubeconfig. The first host gets --control-plane VIP:PORT=NODES, where VIP is the virtual IP address. The second host must learn
+// these settings from the join string, the token that is passed to `headgate join`.
 func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -37,6 +40,7 @@ func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {
 }
 
 func TestControlPlaneOptionNeedsVIPAndNodes(t *testing.T) {
+	// Even the empty value is an error here, because an extra port (9345) is given.
 	for _, value := range []string{"", "192.0.2.9", "192.0.2.9=", "=192.0.2.21"} {
 		if _, err := ParseControlPlane(value, []int{9345}); err == nil {
 			t.Errorf("%q was accepted", value)

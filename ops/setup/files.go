@@ -16,10 +16,12 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Writing says whether existing files may be replaced.
+// This file writes the configuration and the secrets for `headgate init` and `headgate join`, without losing existing files.
+
+// OverwritePolicy says whether existing files may be replaced.
 type Writing int
 
-// New never overwrites a file with content. Replace does, and keeps a backup.
+// KeepExisting never overwrites a file that has content. Replace overwrites it, and keeps a backup.
 const (
 	New Writing = iota
 	Replace
@@ -28,18 +30,18 @@ const (
 // ErrExists reports a file that must not be overwritten.
 var ErrExists = errors.New("exists already")
 
-// The modes of what is written. The configuration holds no secret.
+// The permissions of new files and folders. Everyone may read the configuration, because it holds no secret.
 const (
 	openMode   fs.FileMode = 0o644
 	secretMode fs.FileMode = 0o640
 	folderMode fs.FileMode = 0o755
 )
 
-// groupName is the Unix group of the daemon and the VIP process. If it exists, it may read secrets.
+// unixGroup is the Unix group under which headgate's processes run. If the group exists, it gets read access to the secrets.
 const groupName = "headgate"
 
-// Permit returns ErrExists if the configuration must not be overwritten. A file that sets no key, such as the packaged one, may
-// always be replaced.
+// CheckOverwrite returns ErrExists if the configuration at path must not be overwritten. A file without settings, such as the file
+// that the package installs, may always be replaced.
 func Permit(path string, how Writing) error {
 	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	switch {
@@ -60,17 +62,18 @@ func SetsNoKey(text []byte) bool {
 	return yaml.Unmarshal(text, &keys) == nil && len(keys) == 0
 }
 
-// WriteConfig writes the configuration atomically, and returns the path of the backup, or "". Call Permit first.
+// WriteConfig writes the configuration atomically. It returns the path of the backup, or "" if none was needed. Call CheckOverwrite first.
 func WriteConfig(path string, text []byte) (backup string, err error) {
 	return writeFile(path, text, openMode, Replace)
 }
 
-// WriteWithBackup writes any file atomically, and returns the path of the backup of a different old one, or "".
+// WriteWithBackup writes any file atomically. If the file existed with other content, it returns the path of the backup.
 func WriteWithBackup(path string, text []byte, mode fs.FileMode) (backup string, err error) {
 	return writeFile(path, text, mode, Replace)
 }
 
-// writeFile writes a file atomically, unless it has that content already. A different file is backed up, or is ErrExists.
+// writeFile writes a file atomically, unless it has that content already. If the file exists with other content, the policy decides:
+// Replace backs it up first, and KeepExisting returns ErrExists.
 func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup string, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // secret files have their own mode
 		return "", fmt.Errorf("make the folder: %w", err)
@@ -94,7 +97,7 @@ func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup 
 	return backup, nil
 }
 
-// keep writes a backup next to path, under an unused name.
+// writeBackup writes text to the first unused name among path.bak, path.bak.1, path.bak.2 and so on, and returns that name.
 func keep(path string, text []byte) (string, error) {
 	const most = 1000
 	for n := range most {
@@ -118,8 +121,8 @@ func keep(path string, text []byte) (string, error) {
 	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, most-1)
 }
 
-// WriteSecret writes a file with credentials that only root and the daemon's group can read. If a different file exists, Replace
-// backs it up and returns the path of the backup; New returns ErrExists.
+// WriteCredentials writes a file, such as a kubeconfig, that only root and the daemon's Unix group can read. If the file exists with
+// other content, the result is the path of its backup under the policy Replace, and ErrExists under KeepExisting.
 func WriteSecret(path string, text []byte, how Writing) (backup string, err error) {
 	backup, err = writeFile(path, text, secretMode, how)
 	if errors.Is(err, ErrExists) {
@@ -131,7 +134,8 @@ func WriteSecret(path string, text []byte, how Writing) (backup string, err erro
 	return backup, openToGroup(path)
 }
 
-// KeepSecret returns the group's secret from path, and creates it if the file is missing.
+// LoadOrCreateSecret reads the gossip secret, the shared key with which headgate hosts authenticate each other. If the file is
+// missing, it generates a secret and stores it there.
 func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
@@ -144,8 +148,8 @@ func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
 	return secret, true, writeSecret(path, secret)
 }
 
-// TakeSecret writes the secret of a join string to path. If the file has another secret, Replace backs it up; New returns
-// ErrExists.
+// InstallSecret stores the gossip secret that `headgate join` got from another host. If the file holds a different secret, the policy
+// decides: Replace backs it up first, and KeepExisting returns ErrExists.
 func TakeSecret(path string, secret gossip.Secret, how Writing) error {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
@@ -170,7 +174,7 @@ func TakeSecret(path string, secret gossip.Secret, how Writing) error {
 }
 
 func writeSecret(path string, secret gossip.Secret) error {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the file is closed
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the secret file has its own, stricter mode
 		return fmt.Errorf("make the folder: %w", err)
 	}
 	if err := gossip.WriteSecretFile(path, secret); err != nil {

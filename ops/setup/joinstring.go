@@ -17,25 +17,26 @@ import (
 	"headgate/group/gossip"
 )
 
-// Join is what a new member must know about the group, including its secret.
+// Join is the content of a join string. A join string is a token that the administrator copies from an existing host and passes to
+// `headgate join` on a new host. It holds the settings that all hosts of the group share, including their secret.
 type Join struct {
-	Cluster string
+	Cluster string // the name of the group of hosts
 	// Peers are the addresses of the hosts, as in gossip.members.
 	Peers []string
-	// Addresses and Groups are the VIPs; groups have no interface: each host has its own.
+	// Addresses and Groups are the virtual IP addresses (VIPs). The join string omits their network interface, which differs per host.
 	Addresses []string
 	Groups    []config.VIPGroup
-	// GossipPort and VIPPort are those of gossip.listen and vip.listen.
+	// GossipPort and VIPPort are the ports of the settings gossip.listen and vip.listen.
 	GossipPort, VIPPort uint16
 	MTU                 int // gossip.mtu, in bytes
 	DirectReturn        bool
 	Secret              gossip.Secret
 	BGP                 config.BGP
-	ControlPlane        *config.ControlPlane // nil: none
+	ControlPlane        *config.ControlPlane // nil unless the hosts balance the Kubernetes API servers
 }
 
-// A join string is prefix, version, ".", payload, "." and a checksum: the start of the SHA-256 of what precedes it, in
-// hexadecimal. The payload is JSON in base64url (RFC 4648 section 5). No character needs quoting in a shell.
+// A join string has the form "headgate-join-VERSION.PAYLOAD.CHECKSUM". The payload is JSON in base64url (RFC 4648 section 5). The
+// checksum is the start of the hexadecimal SHA-256 of the text before the last dot. No character needs quoting in a shell.
 const (
 	joinPrefix    = "headgate-join-"
 	joinVersion   = "1"
@@ -44,7 +45,8 @@ const (
 	maxPeers      = 64
 )
 
-// payload is version 1.
+// joinPayload is the JSON in a join string of version 1. The parser rejects unknown fields, so an older release rejects a string that
+// uses a feature which it lacks.
 type payload struct {
 	Cluster    string   `json:"cluster"`
 	Peers      []string `json:"peers"`
@@ -54,11 +56,11 @@ type payload struct {
 	VIPPort    uint16   `json:"vipPort"`
 	MTU        int      `json:"mtu"`
 	Secret     string   `json:"secret"`
-	// DirectReturn is missing in groups that release 0.2 can join.
+	// DirectReturn is omitted when false, so that release 0.2 can still join groups that do not use it.
 	DirectReturn bool `json:"directReturn,omitempty"`
-	// BGP makes older releases refuse the string. They would announce the VIPs by ARP.
+	// Releases without BGP must reject a string with this field, because they would announce the VIPs by ARP.
 	BGP *config.BGP `json:"bgp,omitempty"`
-	// ControlPlane makes release 0.4 and older refuse the string, too.
+	// Release 0.4 and older reject a string with this field.
 	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
 }
 
@@ -67,7 +69,7 @@ type group struct {
 	Addresses []string `json:"addresses"`
 }
 
-// Reveal writes the join string: whoever reads it has the secret of the hosts.
+// Reveal returns the join string. Treat it like a password, because it contains the group's secret unencrypted.
 func (j Join) Reveal() string {
 	p := payload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
@@ -78,7 +80,7 @@ func (j Join) Reveal() string {
 	}
 	text, err := json.Marshal(p)
 	if err != nil {
-		panic(err) // strings and numbers can be written
+		panic(err) // encoding strings and numbers cannot fail
 	}
 	head := joinPrefix + joinVersion + "." + base64.RawURLEncoding.EncodeToString(text)
 	return head + "." + checksum(head)
@@ -92,12 +94,13 @@ func checksum(text string) string {
 // String hides the secret, in case a Join is printed by accident.
 func (j Join) String() string { return "join of " + j.Cluster + " [redacted]" }
 
-// GoString is like String.
+// GoString hides the secret from the %#v format.
 func (j Join) GoString() string { return j.String() }
 
-// ErrJoin is wrapped by all errors of ParseJoin. No error repeats what may be the secret.
+// ErrJoin is wrapped by all errors of ParseJoin. These errors never quote text that could be the secret.
 var ErrJoin = errors.New("the join string cannot be used")
 
+// joinPattern captures the version, the payload and the checksum of a join string.
 var joinShape = regexp.MustCompile(`^headgate-join-([0-9]{1,6})\.([A-Za-z0-9_-]+)\.([0-9a-f]+)$`)
 
 // ParseJoin parses and validates the result of Reveal. It ignores white space, because terminals wrap long lines.
@@ -147,7 +150,7 @@ func parseJoin(text string) (Join, error) {
 	return p.join()
 }
 
-// join validates the payload by the rules of the configuration.
+// toJoin converts the payload to a Join. It validates the values by applying them to a default configuration and checking the result.
 func (p payload) join() (Join, error) {
 	secret, err := gossip.ParseSecret(p.Secret)
 	if err != nil {
@@ -170,7 +173,7 @@ func (p payload) join() (Join, error) {
 		j.Groups = append(j.Groups, config.VIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
 	c := config.Default()
-	c.VIP.Interface = "eth0" // each host has its own
+	c.VIP.Interface = "eth0" // a placeholder: validation needs an interface, and the join string has none
 	j.into(&c)
 	if err := explain(c.Check()); err != nil {
 		return Join{}, err
@@ -178,7 +181,7 @@ func (p payload) join() (Join, error) {
 	return j, nil
 }
 
-// into writes it into a configuration.
+// applyTo copies the shared settings into a configuration.
 func (j Join) into(c *config.Config) {
 	c.Gossip.Cluster = j.Cluster
 	c.Gossip.Peers = j.Peers
@@ -192,7 +195,7 @@ func (j Join) into(c *config.Config) {
 	c.LoadBalancer.DirectReturn = j.DirectReturn
 }
 
-// JoinOf is the join string's content for a host with that configuration and secret.
+// JoinFromConfig extracts the content of the join string from a host's configuration and secret.
 func JoinOf(c config.Config, secret gossip.Secret) Join {
 	j := Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,

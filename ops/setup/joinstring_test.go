@@ -16,6 +16,9 @@ import (
 	"headgate/group/gossip"
 )
 
+// These tests cover the join string: the token that passes the shared settings and the secret of a group of hosts to a new host.
+// Join.Reveal encodes it as "headgate-join-VERSION.PAYLOAD.CHECKSUM", and ParseJoin decodes it.
+
 const secretText = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
 func someJoin(t interface{ Fatal(...any) }) Join {
@@ -30,9 +33,10 @@ func someJoin(t interface{ Fatal(...any) }) Join {
 	}
 }
 
+// diffJoins describes how a and b differ, and returns "" if they are equal.
 func equalJoins(a, b Join) string {
 	if a.Secret.Reveal() != b.Secret.Reveal() {
-		return "another secret"
+		return "the secrets differ"
 	}
 	a.Secret, b.Secret = gossip.Secret{}, gossip.Secret{}
 	return cmp.Diff(a, b, cmp.Comparer(func(a, b gossip.Secret) bool { return a == b }))
@@ -44,6 +48,7 @@ func TestAJoinStringComesBackAsItWas(t *testing.T) {
 	if !regexp.MustCompile(`^[A-Za-z0-9._-]+$`).MatchString(text) {
 		t.Errorf("a shell would change %q", text)
 	}
+	// A string that was copied from a terminal may contain line breaks and spaces.
 	broken := " " + text[:40] + "\n  " + text[40:90] + "\r\n" + text[90:] + "\n"
 	for _, form := range []string{text, broken} {
 		got, err := ParseJoin(form)
@@ -65,7 +70,7 @@ func TestAJoinPrintsNoSecret(t *testing.T) {
 	}
 }
 
-// sealed makes a string of any payload, with the checksum that it needs.
+// encodeJoinString builds a join string with a correct checksum from any payload, valid or not.
 func sealed(version, payload string) string {
 	head := joinPrefix + version + "." + base64.RawURLEncoding.EncodeToString([]byte(payload))
 	return head + "." + checksum(head)
@@ -74,7 +79,8 @@ func sealed(version, payload string) string {
 func TestStringsThatAreRefused(t *testing.T) {
 	good := someJoin(t).Reveal()
 	changed := []byte(good)
-	changed[30] ^= 1
+	changed[30] ^= 1 // flip one bit in the payload
+	// withEdit applies an edit of the form "old => new" to a valid payload, and returns the resulting join string.
 	payload := func(edit string) string {
 		text := `{"cluster":"edge","peers":["10.0.0.11"],"addresses":["192.0.2.10"],"gossipPort":7946,"vipPort":7947,"mtu":1500,"secret":"` + secretText + `"}`
 		from, to, _ := strings.Cut(edit, " => ")
@@ -84,7 +90,7 @@ func TestStringsThatAreRefused(t *testing.T) {
 		return sealed("1", strings.Replace(text, from, to, 1))
 	}
 	if _, err := ParseJoin(payload("edge => edge")); err != nil {
-		t.Fatal("the payload that is changed below:", err)
+		t.Fatal("the unedited payload must be valid:", err)
 	}
 	for _, c := range []struct{ name, text, want string }{
 		{"nothing", "", "does not begin with headgate-join-"},
@@ -137,7 +143,7 @@ func TestAnyJoinOfValidPartsComesBack(t *testing.T) {
 	})
 }
 
-// FuzzParseJoin: any text gives something that can stand in a configuration, or an error that shows no secret.
+// FuzzParseJoin checks that every input either yields a valid configuration, or fails with an error that does not leak the secret.
 func FuzzParseJoin(f *testing.F) {
 	f.Add(someJoin(f).Reveal())
 	f.Add(sealed("1", `{"cluster":"\u0000","peers":["a"],"gossipPort":1,"vipPort":2,"secret":"`+secretText+`"}`))
@@ -145,7 +151,7 @@ func FuzzParseJoin(f *testing.F) {
 	f.Add(sealed("01", "{}"))
 	f.Add("headgate-join-1..")
 	f.Fuzz(func(t *testing.T, text string) {
-		// Without this the checksum would keep all but the seeds out.
+		// Random text almost never has a correct checksum, so also try the text as the payload of a well-formed join string.
 		for _, form := range []string{text, sealed("1", text)} {
 			j, err := ParseJoin(form)
 			if err != nil {
@@ -156,7 +162,7 @@ func FuzzParseJoin(f *testing.F) {
 			}
 			c, err := Answers{Manifests: []string{"/srv"}, Interface: "eth0", KeyFile: "/etc/headgate/gossip.key"}.ComposeJoin(j)
 			if err != nil {
-				t.Fatalf("accepted, and no configuration can be made of it: %v", err)
+				t.Fatalf("the join string was accepted, but yields no valid configuration: %v", err)
 			}
 			if again := JoinOf(loaded(t, c), j.Secret); !slices.Equal(again.Peers, j.Peers) || again.Cluster != j.Cluster {
 				t.Errorf("%+v became %+v", j.Peers, again.Peers)

@@ -15,11 +15,13 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// Access is how to reach a cluster without a kubeconfig.
+// ClusterAccess holds the options --api-server, --token-file and --ca, with which a user who has no kubeconfig connects headgate to a
+// Kubernetes cluster.
 type Access struct {
 	// Server is the URL of the API server.
 	Server string
-	// TokenFile holds the token of a ServiceAccount, and may be renewed in place. CA is a PEM file that verifies the API server.
+	// TokenFile is the path of a ServiceAccount token, which may be renewed in place. CA is the path of the PEM file with the CA
+	// certificate that verifies the API server.
 	TokenFile, CA string
 }
 
@@ -58,7 +60,7 @@ func (a Access) Kubeconfig() ([]byte, error) {
 	})
 }
 
-// redactUser keeps a password that somebody wrote into a URL out of the message.
+// redactPassword hides the password in a URL, so that an error message can quote the URL.
 func redactUser(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {

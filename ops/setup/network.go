@@ -17,7 +17,7 @@ type Interface struct {
 	Addresses []netip.Prefix `json:"Addresses"` // without link-local addresses
 }
 
-// Interfaces are those of this host that are up and not loopback, in the order of the kernel.
+// Interfaces lists this host's network interfaces that are up, except loopback, in the kernel's order.
 func Interfaces() ([]Interface, error) {
 	all, err := net.Interfaces()
 	if err != nil {
@@ -43,7 +43,8 @@ func Interfaces() ([]Interface, error) {
 	return list, nil
 }
 
-// InterfaceOf finds the one interface in whose network the VIP lies.
+// InterfaceOf returns the name of the interface whose subnet contains vip, a virtual IP address (VIP) that the headgate hosts share.
+// It fails unless exactly one interface matches.
 func InterfaceOf(all []Interface, vip string) (string, error) {
 	p, err := config.ParseVIP(vip)
 	if err != nil {
@@ -67,8 +68,8 @@ func InterfaceOf(all []Interface, vip string) (string, error) {
 // ErrNoAddress reports that an interface has no address that other hosts could use.
 var ErrNoAddress = errors.New("no address by which the other hosts reach this one: give --address")
 
-// OwnAddress chooses the address to advertise to the other members: the first one of the interface that has the family of the
-// first VIP and is not a VIP itself.
+// OwnAddress chooses the address at which the other headgate hosts reach this host. It takes the first address of the named interface
+// that has the same IP family as the first VIP and is not a VIP itself.
 func OwnAddress(all []Interface, name string, vips []string) (string, error) {
 	taken := map[netip.Addr]bool{}
 	ipv6 := false

@@ -14,23 +14,25 @@ import (
 	"headgate/config"
 )
 
-// Answers are what only the administrator knows. The zero value serves nothing: one of Kubeconfig, Manifests and Standalone is needed.
+// Answers holds the administrator's choices, from command-line flags or interactive questions. One of Kubeconfig, Manifests and
+// Standalone must be set, to say where headgate reads its Kubernetes objects.
 type Answers struct {
 	Kubeconfig string
 	Manifests  []string
 	Standalone bool
-	// Interface carries the VIPs; needed with VIPs.
+	// Interface is the network interface for the VIPs.
 	Interface string
-	// VIPs are addresses, with or without the length of a prefix; none: this host shares nothing.
+	// VIPs are the virtual IP addresses that fail over between the hosts, such as "192.0.2.10" or "192.0.2.10/24". The list is empty if
+	// this host shares no address.
 	VIPs []string
 	// ControlPlane is nil unless the hosts balance the API servers.
 	ControlPlane *config.ControlPlane
-	// Own is the address by which the other hosts reach this one, Peers are theirs.
+	// OwnAddress is the address at which the other hosts reach this host. Peers holds the addresses of the other hosts.
 	Own   string
 	Peers []string
-	// Cluster is the name of the group; "" is the default.
+	// Cluster is the name of the group of headgate hosts. An empty name selects the default.
 	Cluster string
-	// KeyFile is where the secret of the hosts lies; needed with VIPs.
+	// KeyFile is the path of the secret that the hosts share. It is required if there are VIPs.
 	KeyFile string
 	// BGP has the routers; without any, the VIPs are announced by ARP and NDP.
 	BGP config.BGP
@@ -38,13 +40,13 @@ type Answers struct {
 	ACMEEmail string
 }
 
-// Compose builds and validates the configuration.
+// BuildConfig builds and validates the configuration of the first host, for `headgate init`.
 func (a Answers) Compose() (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig = a.Kubeconfig
 	c.Manifests = a.Manifests
 	c.Standalone = a.Standalone
-	c.LoadBalancer.DirectReturn = a.Kubeconfig != "" // it needs the status of Services
+	c.LoadBalancer.DirectReturn = a.Kubeconfig != "" // direct return needs the status of Services, and so a cluster
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
@@ -63,14 +65,15 @@ func (a Answers) Compose() (config.Config, error) {
 	return a.finish(c)
 }
 
-// CheckHosts validates only the VIPs and the addresses or names of the other members.
+// CheckHosts validates only the VIPs and the addresses or names of the other hosts. It uses placeholders for all other answers.
 func CheckHosts(vips, peers []string) error {
 	usual := config.Default()
 	_, err := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: usual.Gossip.KeyFile, VIPs: vips, Peers: peers}.Compose()
 	return err
 }
 
-// ComposeJoin makes the configuration of a further host: what all hosts share from j, the rest from the answers.
+// BuildJoinConfig builds and validates the configuration of an additional host, for `headgate join`. The settings that all hosts share
+// come from j, and the remaining settings come from the answers.
 func (a Answers) ComposeJoin(j Join) (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig = a.Kubeconfig
@@ -103,7 +106,7 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 	return c, explain(c.Check())
 }
 
-// published are the VIPs without the lengths of their prefixes: what the status of Ingresses reports.
+// addressesToPublish returns the VIPs without prefix lengths, as they appear in the status of Ingresses.
 func published(v config.VIP) []string {
 	var list []string
 	for _, g := range v.All() {
@@ -126,7 +129,7 @@ func distinct(list []string) []string {
 	return out
 }
 
-// explain joins the errors of a configuration, one per line.
+// flattenErrors turns a list of validation errors into a single error with one message per line.
 func explain(err error) error {
 	var joined interface{ Unwrap() []error }
 	if err == nil || !errors.As(err, &joined) {
@@ -143,7 +146,8 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-// Text returns the file: the keys that differ from the defaults, with a comment on each section. The result is deterministic.
+// RenderConfig returns the content of headgate.yaml: the keys that differ from the defaults, with a comment on each section. The
+// result is deterministic.
 func Text(c config.Config) []byte {
 	usual := config.Default()
 	var b bytes.Buffer

@@ -20,7 +20,10 @@ import (
 	"headgate/group/gossip"
 )
 
-// loaded writes c as a file and reads it back, as the daemon would.
+// These tests cover the steps of `headgate init`, which configures the first host, and of `headgate join`, which configures another
+// host from a join string (a token with the shared settings). A VIP is a virtual IP address that the hosts share.
+
+// writeAndLoad writes c as a file and reads it back, as the daemon would.
 func loaded(t *testing.T, c config.Config) config.Config {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "headgate.yaml")
@@ -50,6 +53,7 @@ func TestWhatIsWrittenIsReadBack(t *testing.T) {
 		if diff := cmp.Diff(c, loaded(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
+		// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the peers.
 	}
 	j := someJoin(t)
 	j.GossipPort, j.VIPPort, j.MTU = 7000, 7001, 1400
@@ -65,6 +69,8 @@ func TestWhatIsWrittenIsReadBack(t *testing.T) {
 	}
 }
 
+// The second host is in another subnet and names its own router. It inherits the BGP hold time from the first host, but not the source
+// address, and announces no VIP by ARP (OnLink is empty).
 func TestRoutersReachTheNextHost(t *testing.T) {
 	bgp, err := Routers{Addresses: []string{"10.0.0.1"}, ASN: 64512, PeerASN: 64500}.Into(config.BGP{})
 	if err != nil {
@@ -111,6 +117,7 @@ func TestAnswersThatAreRefused(t *testing.T) {
 	}
 }
 
+// A configuration that has settings is overwritten only with the policy Replace (--force). Each change leaves a numbered backup.
 func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "etc", "headgate.yaml")
@@ -126,13 +133,13 @@ func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 		t.Error("no file:", err)
 	}
 	if backup := write("# nothing yet\n"); backup != "" {
-		t.Errorf("a copy of nothing: %s", backup)
+		t.Errorf("got a backup although no file existed: %s", backup)
 	}
 	if err := Permit(path, New); err != nil {
 		t.Error("a file without keys:", err)
 	}
 	if backup := write("manifests: [/a]\n"); backup != path+".bak" {
-		t.Errorf("the copy is %q", backup)
+		t.Errorf("the backup is %q", backup)
 	}
 	if err := Permit(path, New); !errors.Is(err, ErrExists) || !strings.Contains(err.Error(), "--force") {
 		t.Error("a file with keys:", err)
@@ -141,10 +148,10 @@ func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 		t.Error(err)
 	}
 	if backup := write("manifests: [/b]\n"); backup != path+".bak.1" {
-		t.Errorf("the second copy is %q", backup)
+		t.Errorf("the second backup is %q", backup)
 	}
 	if backup := write("manifests: [/b]\n"); backup != "" {
-		t.Errorf("a copy of the same: %q", backup)
+		t.Errorf("got a backup although the content is unchanged: %q", backup)
 	}
 	for name, want := range map[string]string{"headgate.yaml": "manifests: [/b]\n", "headgate.yaml.bak": "# nothing yet\n", "headgate.yaml.bak.1": "manifests: [/a]\n"} {
 		if got, err := os.ReadFile(filepath.Join(dir, "etc", name)); err != nil || string(got) != want {
@@ -155,7 +162,7 @@ func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Permit(path, New); !errors.Is(err, ErrExists) {
-		t.Error("a file that is no YAML:", err)
+		t.Error("a file with invalid YAML:", err)
 	}
 }
 
@@ -191,7 +198,7 @@ func TestSecretsAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := KeepSecret(path); err == nil {
-		t.Error("a file that holds something else was taken")
+		t.Error("a file without a valid secret was accepted")
 	}
 }
 
@@ -201,6 +208,7 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 		{Name: "eth1", Addresses: []netip.Prefix{netip.MustParsePrefix("192.0.2.10/24"), netip.MustParsePrefix("192.0.2.2/24")}},
 		{Name: "eth2", Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.9/8")}},
 	}
+	// In both tables, want is either the expected result or a part of the expected error.
 	for vip, want := range map[string]string{
 		"192.0.2.10": "eth1", "2001:db8::10": "eth0", "10.0.0.10": "in the network of eth0 and eth2: give --interface",
 		"198.51.100.1": "no interface is in the network of 198.51.100.1", "none": "is not an address",
@@ -217,7 +225,7 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 		iface, want string
 		vips        []string
 	}{
-		{"eth1", "192.0.2.2", []string{"192.0.2.10"}}, // a VIP that is there already is not its own
+		{"eth1", "192.0.2.2", []string{"192.0.2.10"}}, // the VIP is already on eth1, and must not be chosen as the host's address
 		{"eth0", "10.0.0.11", []string{"10.0.0.10"}},
 		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}},
 		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}},
@@ -236,11 +244,12 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 
 func TestCredentialsThatAreThereAreNotWrittenOver(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etc", "kubeconfig")
+	// The rows write to the same file, one after the other.
 	for _, c := range []struct {
 		text   string
 		how    Writing
-		backup string
-		there  string // afterwards
+		backup string // the path of the backup, "" for none, or "refused" for ErrExists
+		there  string
 	}{
 		{"one", New, "", "one"},
 		{"one", New, "", "one"},
@@ -257,7 +266,7 @@ func TestCredentialsThatAreThereAreNotWrittenOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		if backup != c.backup || string(got) != c.there {
-			t.Errorf("%s: a copy %q, want %q; there is %q, want %q", c.text, backup, c.backup, got, c.there)
+			t.Errorf("%s: backup %q, want %q; content %q, want %q", c.text, backup, c.backup, got, c.there)
 		}
 	}
 	for name, want := range map[string]string{"": "two", ".bak": "one"} {
@@ -289,6 +298,8 @@ func TestWhoeverGivesUpIsNotAskedOn(t *testing.T) {
 	}
 }
 
+// The user types an invalid answer, an empty line (which selects the default, "usual"), an answer with spaces around it, and an answer
+// without a final newline. Then the input ends.
 func TestQuestionsAreAskedUntilTheAnswerIsGood(t *testing.T) {
 	var out bytes.Buffer
 	terminal := NewTerminal(strings.NewReader("wrong\n\n  right \nlast"), &out)
@@ -311,7 +322,7 @@ func TestQuestionsAreAskedUntilTheAnswerIsGood(t *testing.T) {
 		t.Errorf("%q", out.String())
 	}
 	if IsTerminal(strings.NewReader("")) {
-		t.Error("a text is no terminal")
+		t.Error("a strings.Reader was reported as a terminal")
 	}
 }
 
@@ -343,7 +354,7 @@ func TestAccessThatIsRefused(t *testing.T) {
 		}
 	}
 	if _, err := CopyKubeconfig(token); err == nil {
-		t.Error("a token is no kubeconfig")
+		t.Error("a token file was accepted as a kubeconfig")
 	}
 	none := file("kubeconfig", "apiVersion: v1\nkind: Config\n")
 	if _, err := CopyKubeconfig(none); err == nil || !strings.Contains(err.Error(), "no current-context") {

@@ -10,11 +10,13 @@ import (
 const (
 	// slowBuild is well below the 90 s after which systemd's watchdog restarts a daemon that is stuck in one build.
 	slowBuild = 10 * time.Second
-	// slowBuildShownFor lets an administrator still find the cause of a late change after the build has ended.
+	// slowBuildShownFor is how long a slow build stays reported after it has ended, so that an administrator can still find out why a
+	// change was applied late.
 	slowBuildShownFor = 5 * time.Minute
 )
 
-// BuildTimer notices slow builds of the model. The zero value is ready, and all methods may be called from any goroutine.
+// BuildTimer detects slow builds for the health report. A build is one computation of the routes from the Kubernetes objects. The zero
+// value is ready to use, and all methods may be called from any goroutine.
 type BuildTimer struct {
 	mu           sync.Mutex // guards all other fields
 	runningSince time.Time  // zero between builds
