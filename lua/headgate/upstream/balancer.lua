@@ -7,6 +7,19 @@
 --   policy     the timeouts and the number of tries of a route, encoded in $headgate_policy
 --   mark       the value of $headgate_peer. It tells later phases which peer the request uses, or why the balancer gave up.
 --   reconnect  a short connect timeout, which quickly abandons a connection that a NodePort has passed to a dead pod
+--   dropped    a try that failed because the peer had already closed the keepalive connection
+--
+-- The balancer uses these fields and methods of the runtime:
+--   ready, draining     the lists of normal peers, and of the peers that get new requests only if no ready peer can
+--   limited             true if there is a concurrency limit per peer
+--   tracked             true if the requests in flight are counted per peer
+--   policies            true if requests may have their own timeouts and retries
+--   look()              applies the ejections (temporary removals of failing peers) that other workers have published
+--   enter(peer)         counts a request to a peer, or returns false if the peer is at its limit; leave(peer) undoes it
+--   began()             counts a new request, and returns whether the retry budget promises it a retry
+--   may_retry()         returns whether the retry budget promises one more retry
+--   retry(is_free)      charges a retry to the budget unless it is free, and returns whether the retry is allowed
+--   has_left(address)   returns whether the peer was removed from the upstream
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -15,6 +28,7 @@ local least_conn = require "headgate.upstream.algorithm.least_conn"
 local p2c = require "headgate.upstream.algorithm.p2c"
 local random = require "headgate.upstream.algorithm.random"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
+-- The parts of a mark's suffix. REFUSED is "-" and always comes last. TIMED_OUT is "t", and TOO_LARGE is "l".
 local REFUSED = require("headgate.upstream.peers").REFUSED
 local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
 local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE
@@ -58,8 +72,9 @@ end
 local FREE_TRIES = 8
 -- This many tries over keepalive connections that the peer has dropped do not count. Each uses up
 -- one such connection. There is a limit, because the request itself may make the peer hang up.
-local DROPPED_TRIES = 32
-local NONE_DROPPED = { tries = 0, unsent = 0 }
+local MAX_DROPPED_TRIES = 32
+-- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is its default.
+local NO_DROPPED_TRIES = { tries = 0, unsent = 0 }
 local MAX_ACQUIRE_ROUNDS = 5
 -- A metatable for a set of tried addresses. It makes every address that is not listed count as tried.
 local ALL_TRIED = { __index = function() return true end }
@@ -73,6 +88,7 @@ local MIN_TUNNEL_IDLE_SECONDS = 3600
 --- The prefix for the policy of a request that may become an upgraded connection.
 _M.OF_TUNNEL = "~"
 
+-- `subset` and `ketama` are for consistent hashing: the number of peers that share a key, and whether to hash like ingress-nginx.
 local function algorithm_options(deps, config)
     return {
         random = deps.random, now = deps.now, load = deps.peers.load, subset = config.subset,
@@ -83,6 +99,7 @@ end
 --- Return the name of a keepalive pool. A worker assigns the pools round-robin, in the order in which it first uses the upstreams.
 -- That spreads the upstreams evenly, and prefers the first pools, which nginx finds fastest.
 local function pool_name(number)
+    -- The underscores vary the names' lengths. nginx compares the length first when it searches for a pool, so it skips most names.
     return format("%02d_http", number) .. rep("_", number % POOL_NAME_LENGTHS)
 end
 
@@ -111,7 +128,8 @@ function _M.pool(upstream, profile_pool)
     return name
 end
 
---- nginx reports 502 whenever the balancer refuses a try, even after a timeout. Correct that.
+--- Return the status that the client really gets. nginx reports 502 whenever the balancer gives up, even after a timeout. The suffix of
+-- the mark tells the real status: for example, "t-" stands for 504.
 function _M.real_status(get, status)
     return status == BAD_GATEWAY and STATUS_BY_SUFFIX[get("headgate_peer"):match("%w*%-$")] or status
 end
@@ -139,7 +157,7 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 --   runtime          see runtime.lua
 --   ready, draining  the algorithm's instances for these peers; nil if there are no such peers
 --   affinity         nil without session affinity
---   outside          nil if all peers are pods
+--   outside          true if some peers are not pods; otherwise nil
 --   reconnect        the short connect timeout in seconds, or nil; see model.Upstream
 --   clusters         nil if the upstream is in only one cluster
 function _M.builder(deps)
@@ -158,9 +176,11 @@ function _M.builder(deps)
         end
         local runtime = deps.peers:runtime(name, config)
         local opts = algorithm_options(deps, config)
+        -- The new pickers inherit the state of the old ones, unless the algorithm has changed or the upstream spanned several clusters.
         local reusable = previous and previous.kind == kind and not previous.clusters and previous or {}
         local upstream = setmetatable({
             runtime = runtime,
+            -- With several clusters, clusters.attach() sets this field below.
             ready = not config.clusters and new_picker(algorithm, runtime.ready, reusable.ready, opts)
                 or nil,
             count = #runtime.ready + #runtime.draining,
@@ -180,7 +200,7 @@ function _M.builder(deps)
             clusters.attach(upstream, config, previous, function(peers, before)
                 return new_picker(algorithm, peers, before, opts)
             end, deps)
-            runtime:observe_by(upstream.ready)
+            runtime:observe_by(upstream.ready) -- passes response times to the algorithm, if it uses them
             return upstream
         end
         if #runtime.draining > 0 then
@@ -209,6 +229,7 @@ end
 -- @tparam table ctx tried: the set of addresses that have failed, or nil; key: the string to hash, or nil
 -- @treturn table|nil the peer
 function _M.pick(upstream, ctx)
+    -- ctx.any tells the algorithm whether it may pick blocked peers.
     ctx.any = false
     local peer = pick_in_order(upstream, ctx)
     if peer or upstream.runtime.limited then
@@ -323,12 +344,12 @@ end
 -- @treturn number how many tries sent nothing
 -- @treturn boolean whether the last try sent nothing
 function _M.unsent(bytes)
-    local n, last = 0, nil
+    local count, last_was_unsent = 0, nil
     for sent in gmatch(bytes or "", "%d+") do
-        last = sent == "0"
-        n = n + (last and 1 or 0)
+        last_was_unsent = sent == "0"
+        count = count + (last_was_unsent and 1 or 0)
     end
-    return n, last == true
+    return count, last_was_unsent == true
 end
 
 --- How many tries timed out without a connection.
@@ -337,19 +358,21 @@ end
 -- @treturn number
 -- @treturn boolean whether the last try timed out in that way
 function _M.unanswered(statuses, connect_times)
-    local n, last = 0, false
-    local connects = gmatch(connect_times or "", "[%d.-]+")
+    local count, last_timed_out = 0, false
+    -- Both variables have one value per try. "-" means that the try never connected, or has no status yet.
+    local next_connect_time = gmatch(connect_times or "", "[%d.-]+")
     for status in gmatch(statuses or "", "[%d-]+") do
-        local connected = connects() ~= "-"
+        local connected = next_connect_time() ~= "-"
         if status ~= "-" then
-            last = not connected and tonumber(status) == GATEWAY_TIMEOUT
-            n = n + (last and 1 or 0)
+            last_timed_out = not connected and tonumber(status) == GATEWAY_TIMEOUT
+            count = count + (last_timed_out and 1 or 0)
         end
     end
-    return n, last
+    return count, last_timed_out
 end
 
---- The short connect time-out of an upstream, if the route allows another try after it.
+--- Return the upstream's short connect timeout in seconds, or a false value if it does not apply. It applies if the policy allows a
+-- second try, does not forbid shortening, and has no timeout that is already as short.
 local function short_connect_timeout(upstream, policy)
     local short_timeout = upstream.reconnect
     return short_timeout and policy.tries > 1 and not policy.full_connect_timeout
@@ -365,7 +388,7 @@ end
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
 --   spare             spare.given says whether nginx grants an extra try for a dropped keepalive connection; see spare_try.lua
 --   was_kept          function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
---   policy_tries      optional; applies a backend policy to each try
+--   policy_tries      optional; applies a route's backend policy (back-off, sessions, TLS) to each try; see policy/tries.lua
 --   claim             optional; returns the upstream of a request that goes through the cache; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
@@ -375,8 +398,9 @@ function _M.new(deps)
     local spare, policy_tries = deps.spare, deps.policy_tries or {}
     -- A cache of parsed policies. It stays small, because policies come only from pushed routes, and most routes share them.
     local policies = { [""] = DEFAULT_POLICY }
-    -- One table serves all requests, because the phase cannot yield. It has all fields from the
-    -- start, or each request would resize it.
+    -- The context that the algorithms' pick() reads: `any` allows blocked peers, `tried` is the set of addresses to avoid, `key` is
+    -- the text to hash, and `cluster` restricts the choice to one cluster. The session affinity sets the last two.
+    -- One table serves all requests, because the phase cannot yield. It has all fields from the start, or each request would resize it.
     local ctx = { any = false, tried = false, key = false, cluster = false }
 
     local function policy_of(runtime)
@@ -392,6 +416,7 @@ function _M.new(deps)
         return policy
     end
 
+    -- Make nginx send the next try to a peer. The mark remembers the peer, so that its count is decremented when the try ends.
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
@@ -424,16 +449,19 @@ function _M.new(deps)
         ctx.tried, ctx.key = nil, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
-            -- A test request may select a cluster that has no peers. Refuse it here, because over TLS the pool's fallback server
-            -- would cause a 502 instead of a 503.
+            -- An administrator's test request may select, by a header, a cluster that has no peers. Refuse it here, because over TLS
+            -- the pool's fallback server would cause a 502 instead of a 503.
             return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
         end
         local short_timeout = upstream.reconnect and short_connect_timeout(upstream, policy)
         if short_timeout or policy.connect then
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Grant one more try at a time, and only while the retry budget allows it. If no try is left, nginx passes the peer's
-        -- response to the client. If a granted retry is refused later, only the status of that response is preserved.
+        -- Grant one more try at a time. If no try is left, nginx passes the peer's response to the client. If a granted retry is
+        -- refused later, only the status of that response is preserved. A second try is granted in these cases:
+        --   - The budget allows it, the policy allows it, and there is another peer.
+        --   - The budget allows it, and this nginx would not repeat a dropped try by itself.
+        --   - The connect timeout was shortened.
         if runtime:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
             or short_timeout then
             api.set_more_tries(1)
@@ -444,75 +472,87 @@ function _M.new(deps)
     --- Report whether the last try failed on a reused keepalive connection before any byte of the response arrived.
     -- The peer had then closed or forgotten that connection, which says nothing about the peer's health.
     local function was_dropped(failure, status)
-        local before = (ngx.ctx.headgate_dropped or NONE_DROPPED).tries
-        if failure ~= "failed" or status ~= BAD_GATEWAY or before >= DROPPED_TRIES
+        local earlier_drops = (ngx.ctx.headgate_dropped or NO_DROPPED_TRIES).tries
+        -- A dropped try is a connection error (502) with 0 bytes received. The pattern extracts the last try's byte count.
+        if failure ~= "failed" or status ~= BAD_GATEWAY or earlier_drops >= MAX_DROPPED_TRIES
             or (get("upstream_bytes_received") or ""):match("(%d+)%D*$") ~= "0" then
             return false
         end
         local was_reused = deps.was_kept()
-        if was_reused == nil then -- unknown: guess, but only for the one extra try that this nginx does not grant by itself
-            return before == 0 and not spare.given
+        if was_reused == nil then
+            -- Reuse is unknown, so assume it if the try had a connection (its connect time is not "-"). Guess only once per request,
+            -- and only if this nginx does not grant the extra try by itself.
+            return earlier_drops == 0 and not spare.given
                 and (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$") ~= "-"
         end
         return was_reused
     end
 
     --- Repeat a try that failed on a dropped connection. It does not count as a try, against the retry budget, or as a peer's failure.
-    local function repeat_dropped(upstream, tried, last, mark)
+    local function repeat_dropped(upstream, tried, last_address, mark)
         local runtime = upstream.runtime
-        -- A route with one try forbids other peers.
+        -- A route with one try forbids other peers, so mark every address as tried except the last one.
         ctx.tried = policy_of(runtime).tries > 1 and tried
-            or setmetatable({ [last] = false }, ALL_TRIED)
+            or setmetatable({ [last_address] = false }, ALL_TRIED)
         ctx.key = nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
+            -- No untried peer is available, so allow all peers.
             ctx.tried = nil
             peer = acquire_peer(upstream, ctx)
         end
         if not peer then
             return refuse(mark, BAD_GATEWAY)
         end
-        runtime:note("retries")
+        runtime:note("retries") -- for the metrics
         if not spare.given then
             api.set_more_tries(1)
         end
         return use_peer(runtime, peer, mark)
     end
 
-    -- Handle a failed try: pick the next peer, or give up. `failure` is "failed" or "next", from ngx.balancer.get_last_failure().
-    -- `last_dropped` is the result of was_dropped(). `final` means that the backend policy forbids another try.
-    local function retry(upstream, failure, status, last_dropped, final)
-        local runtime, tried, last, tries = upstream.runtime, _M.tried(get("upstream_addr"))
-        local dropped = ngx.ctx.headgate_dropped or NONE_DROPPED
-        local mark = runtime:failed(not last_dropped and last or nil, status,
+    -- Handle a failed try: pick the next peer, or give up.
+    --   failure       "failed" or "next", from ngx.balancer.get_last_failure()
+    --   last_dropped  the result of was_dropped()
+    --   must_give_up  true if the backend policy forbids another try
+    local function retry(upstream, failure, status, last_dropped, must_give_up)
+        local runtime, tried, last_address, tries = upstream.runtime, _M.tried(get("upstream_addr"))
+        local dropped = ngx.ctx.headgate_dropped or NO_DROPPED_TRIES
+        -- Record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
+        local mark = runtime:failed(not last_dropped and last_address or nil, status,
             get("upstream_header_time"), get("headgate_peer") or "")
-        if final then
+        if must_give_up then
             return refuse(mark, status)
         end
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
-        -- The pod has the request and may still be working on it, unless it is known to be gone.
+        -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
+        -- pod is known to be gone.
         if status == GATEWAY_TIMEOUT and not last_unsent and deps.timeout_is_final
-            and deps.timeout_is_final() and not runtime:has_left(last) then
+            and deps.timeout_is_final() and not runtime:has_left(last_address) then
             return refuse(mark, status)
         end
         if last_dropped and not out_of_time then
             ngx.ctx.headgate_dropped = {
                 tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),
             }
-            -- A dropped connection is no reason to leave a session's peer, or a cluster.
+            -- A dropped connection is no reason to leave a session's peer, or a cluster. So the last peer does not count as tried. If
+            -- all tries so far were dropped, no peer does.
             if upstream.affinity then
                 tried = tries > dropped.tries + 1 and tried or {}
-                tried[last] = nil
+                tried[last_address] = nil
             end
-            return repeat_dropped(upstream, tried, last, mark)
+            return repeat_dropped(upstream, tried, last_address, mark)
         end
+        -- Work out which of the tries so far count against the policy. Dropped tries and early timeouts are subtracted from `unsent`,
+        -- so that no try is discounted twice.
         unsent = unsent - dropped.unsent
         -- Connection attempts that ended at the short connect timeout do not count as tries.
         local short_timeout, early_timeouts, last_was_early = short_connect_timeout(upstream, policy), 0, false
         if short_timeout then
             early_timeouts, last_was_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
+            -- Only the first RECONNECTS of them are exempt.
             early_timeouts, last_was_early = min(early_timeouts, RECONNECTS), last_was_early and early_timeouts <= RECONNECTS
             unsent = max(0, unsent - early_timeouts)
         end
@@ -521,16 +561,16 @@ function _M.new(deps)
         -- removal is pushed.
         unsent = min(unsent, FREE_TRIES)
         local is_free = last_was_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
-        -- first_try() always asks for one more try if the timeout is short, or if nginx grants no extra try for a dropped connection.
-        -- Other kinds of failure must not use that try.
-        local counted = tries - early_timeouts - dropped.tries
-        local peer_removed = upstream.reconnect and runtime:has_left(last)
+        local counted_tries = tries - early_timeouts - dropped.tries
+        local peer_removed = upstream.reconnect and runtime:has_left(last_address)
+        -- first_try() asks for one more try regardless of the policy if the timeout is short, or if nginx grants no extra try for a
+        -- dropped connection. Other kinds of failure must not use that try, so check the policy's limit here.
         if not last_was_early and (short_timeout or not spare.given) then
-            local before = last_unsent and unsent - 1 or unsent
+            local earlier_unsent = last_unsent and unsent - 1 or unsent
             -- With "next", the response's status caused the retry, and nginx has already discarded that response.
             -- The retry must then go ahead, so that the client gets a response.
-            local none_untried = counted >= upstream.count and not peer_removed
-            if failure ~= "next" and (none_untried or counted - before >= policy.tries) then
+            local none_untried = counted_tries >= upstream.count and not peer_removed
+            if failure ~= "next" and (none_untried or counted_tries - earlier_unsent >= policy.tries) then
                 return refuse(mark, status)
             end
         end
@@ -540,27 +580,32 @@ function _M.new(deps)
         if out_of_time or not runtime:retry(is_free) then
             return refuse(mark, status)
         end
+        -- The retry is allowed. Pick a peer that has not been tried.
         ctx.tried, ctx.key = tried, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer and tries >= upstream.count then
-            -- A peer whose kept connection had been dropped may be tried again.
+            -- All peers have been tried. Allow them again, because some of those tries may only have been dropped.
             ctx.tried = nil
             peer = acquire_peer(upstream, ctx)
         end
         if not peer then
             return refuse(mark, status)
         end
-        -- The last peer may be a NodePort that passes the connection to a dead pod.
-        local reconnects = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
-        -- A free retry has not used up the retry that the budget promised to this request.
+        -- Decide whether yet another try may follow this one. Even the last untried peer may need a further try, because it may be a
+        -- NodePort that passes the connection to a dead pod.
+        local may_reconnect = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
+        -- After an early timeout, another try is allowed. Otherwise the policy must have a try left, and one of these must hold:
+        --   - An untried peer remains, and the budget promises a retry. After a free retry, its earlier promise is still unused.
+        --   - The request may reconnect, and the upstream has several peers.
         local allow_more = last_was_early and failure ~= "next"
-            or counted - unsent + 1 < policy.tries
-            and (counted + 1 < upstream.count and (is_free or runtime:may_retry())
-                or reconnects and upstream.count > 1)
+            or counted_tries - unsent + 1 < policy.tries
+            and (counted_tries + 1 < upstream.count and (is_free or runtime:may_retry())
+                or may_reconnect and upstream.count > 1)
         if allow_more then
             api.set_more_tries(1)
         end
         if short_timeout then
+            -- Keep the short timeout only while another try can follow. The last try gets the full connect timeout.
             api.set_timeouts(allow_more and early_timeouts < RECONNECTS and short_timeout or policy.connect or DEFAULT_CONNECT_SECONDS)
         end
         return use_peer(runtime, peer, mark)
@@ -569,18 +614,21 @@ function _M.new(deps)
     return function()
         -- If no peer is set, nginx uses the pool's fallback server, which responds with 503.
         local id = routed_upstream() or deps.claim and deps.claim() or ""
+        -- If the upstream was deleted after the request was routed, last() still returns its final version.
         local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then
             return
         end
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)
-        local final
+        local must_give_up
+        -- `used` stays false until this worker has seen a request with a backend policy. balance() may replace the upstream with a
+        -- view of it that applies the policy.
         if policy_tries.used then
-            upstream, final = policy_tries.balance(upstream, failure, dropped)
+            upstream, must_give_up = policy_tries.balance(upstream, failure, dropped)
         end
         if failure then
-            return retry(upstream, failure, status, dropped, final)
+            return retry(upstream, failure, status, dropped, must_give_up)
         end
         return first_try(upstream)
     end

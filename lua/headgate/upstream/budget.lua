@@ -18,13 +18,13 @@ local floor, max, min = math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
--- It must fit into a record of shared/counters.lua. Workers of different releases share it during
--- an upgrade, so add new fields at the end.
+-- The account must fit into the 128 bytes of shared memory that shared/counters.lua provides as a "record". Workers of different
+-- releases share it during an upgrade, so add new fields at the end.
 local ACCOUNT = ffi.typeof([[struct {
     double second, requests;           /* the current second, and its requests */
     double credit, reserved;           /* retries that are free, and set aside for promises */
     double promised, used;             /* recent promises and retries; halved each second */
-    double min_reserved, min_used;     /* of this second's minimum */
+    double min_reserved, min_used;     /* how much of this second's minimum is promised, and spent */
     bool active;
 }]])
 local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
@@ -48,7 +48,9 @@ _M.NAME = "retries"
 -- @tparam number since when the worker began to count them
 function _M.new(deps, id, requests, since)
     local self = setmetatable({
-        shared = deps, id = id, account = ACCOUNT(), unreported = requests, unreported_since = since,
+        deps = deps, id = id, account = ACCOUNT(),
+        -- The requests that this worker has counted but not yet added to the account, and when it began to count them.
+        unreported = requests, unreported_since = since,
     }, mt)
     self:configure(nil)
     return self
@@ -64,16 +66,19 @@ end
 function _M:configure(pushed)
     pushed = pushed or {}
     self.unlimited = pushed.unlimited == true
-    self.rate = (pushed.percent or DEFAULT_PERCENT) / 100
-    self.minimum = pushed.min or DEFAULT_MIN
+    self.rate = (pushed.percent or DEFAULT_PERCENT) / 100 -- the credit that one request earns
+    self.minimum = pushed.min or DEFAULT_MIN -- retries per second that are allowed without credit
 end
 
+-- Start a new second: let the recent counts decay, cap the credit, and reset the per-second counts.
 local function begin_second(self, second)
     local account = self.account
+    -- Halve the counts once for each second that has passed. The limit of 64 keeps the power finite.
     local decay = 2 ^ min(second - account.second, 64)
     account.second = second
     account.promised = account.promised / decay
     account.used = account.used / decay
+    -- Retries have stopped. Release the reservations, and let the workers count on their own again.
     if account.used < NEGLIGIBLE then
         account.credit = account.credit + account.reserved
         account.reserved = 0
@@ -97,13 +102,14 @@ end
 -- worker has counted while the account was inactive.
 local function update(self)
     local account = self.account
-    local now = self.shared.now()
+    local now = self.deps.now()
     if floor(now) > account.second then
         begin_second(self, floor(now))
     end
     if self.unreported > 0 then
         local per_second = self.unreported / max(1, now - self.unreported_since)
         earn(self, per_second)
+        -- Each of these requests was promised a retry, because an inactive account refuses none.
         account.promised = account.promised + per_second
         self.unreported = 0
     end
@@ -122,15 +128,17 @@ function _M:began()
     return self:promise()
 end
 
---- Promise a retry.
+--- Decide whether a request may be retried if its next try fails.
 -- @treturn boolean
 function _M:promise()
     local account = self.account
     if self.unlimited or not account.active then
         return true
     end
+    -- The expected cost of a promise is the probability that it is used. It is reserved only if failures outrun the earned credit.
     local failure_rate = min(1, account.used / max(MIN_SAMPLE, account.promised))
     local cost = failure_rate > self.rate and failure_rate or 0
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
     if account.credit >= 1 then
         account.credit = account.credit - cost
         account.reserved = account.reserved + cost
@@ -147,7 +155,8 @@ end
 -- If the dict is full, the account's approximate count is used.
 local function spend_minimum(self)
     local account = self.account
-    local used = tally(self.shared.dict, "retry/" .. self.id .. "/" .. account.second, 2)
+    -- tally() increments this second's key, which expires after 2 seconds. It returns nil if the dict is full.
+    local used = tally(self.deps.dict, "retry/" .. self.id .. "/" .. account.second, 2)
         or account.min_used + 1
     account.min_used = used
     return used <= self.minimum
@@ -166,6 +175,7 @@ function _M:spend()
     if account.reserved + account.credit < 1 then
         return spend_minimum(self)
     end
+    -- Pay from the reserved credit first, and take the remainder from the free credit.
     local from_reserve = min(1, account.reserved)
     account.reserved = account.reserved - from_reserve
     account.credit = account.credit - (1 - from_reserve)

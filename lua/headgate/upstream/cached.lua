@@ -8,7 +8,7 @@
 local download = require "headgate.ffi.download"
 local entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
-local fits = require("headgate.ffi.layout").fits
+local layout_matches = require("headgate.ffi.layout").fits
 local get_request = require("resty.core.base").get_request
 local native = require "headgate.ffi.native"
 
@@ -20,29 +20,39 @@ local WATCH_SECONDS = 0.2
 -- @tparam table deps
 --   ngx       the ngx API
 --   get, set  read and write nginx variables; see variable.lua
---   handover  see route/handover.lua
---   peers     see peers.lua
---   tries     see policy/tries.lua
+--   handover  passes values between the nginx phases of a request (route/handover.lua): give(id) stores the upstream's ID,
+--             upstream() reads it, and place() returns the key of the current request
+--   peers     counts the requests in flight to each upstream; see peers.lua
+--   tries     holds each request's backend policy (timeouts, retries and TLS); see policy/tries.lua
 --   space     the size of the cache in bytes
 --   free      function() returns how many bytes may still be written to the cache's disk
 --   later     starts a timer; see shared/timers.lua
 -- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets these fields:
 --   only          true if the request may only be served from the cache, and must not reach a backend
 --   conf.updated  function(lookup), the header filter of the request's background update
+-- This module sets these fields:
+--   id            the ID of the request's upstream
+--   withheld      true while that ID is removed from `handover`
+--   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
+--   update_key    the request key of the background update, if there is one
 function _M.new(deps)
     local ngx, handover, request_key = deps.ngx, deps.handover, deps.handover.place
-    local requests, downloads, watching = {}, {}, false
+    local lookups = {} -- by request key
+    local downloads = {} -- the downloads that watch() has registered, by lookup
+    local timer_pending = false
     local self = {
+        -- stored_at() returns when the cached response was stored. keep() makes nginx store the current response, and stream() makes
+        -- it forward the response without storing it. See ffi/cache_entry.lua.
         space = deps.space, free = deps.free, stored_at = entry.stored_at, keep = entry.keep,
         stream = entry.stream, backend = handover.upstream,
     }
 
     -- Report whether nginx's cache structs have the memory layout that the FFI code expects.
     function self.works()
-        return fits.cache
+        return layout_matches.cache
     end
 
-    --- @param text a string or a string.buffer
+    --- Return the CRC-32 of a string or a string.buffer. The local variable avoids a tail call, which LuaJIT could not compile.
     function self.crc32(text)
         local sum = ffi.C.ngx_http_lua_ffi_crc32_long(text, #text)
         return sum
@@ -52,7 +62,7 @@ function _M.new(deps)
     function self.begin(lookup, zone, key)
         deps.set("hg_cache", zone)
         deps.set("hg_cache_key", key)
-        lookup.id, lookup.withheld, requests[request_key()] = handover.upstream(), true, lookup
+        lookup.id, lookup.withheld, lookups[request_key()] = handover.upstream(), true, lookup
         handover.give(nil)
     end
 
@@ -67,18 +77,21 @@ function _M.new(deps)
     --- The balancer calls this when a request or its background update needs the backend.
     -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        local parent_key = fits.cache and entry.owner()
-        local lookup, current_key = requests[parent_key], request_key()
+        -- entry.owner() returns the key of the client's request, even when it is called in a background update.
+        local parent_key = layout_matches.cache and entry.owner()
+        local lookup, current_key = lookups[parent_key], request_key()
         if not lookup then
             return nil
         end
+        -- If the cache has an expired entry that may be served on errors (stale-if-error), make nginx prefer it to a 5xx response.
         if entry.covers_errors(ngx.time()) then
-            lookup.drops = native.hooks().drop_errors(get_request())
+            lookup.drops_errors = native.hooks().drop_errors(get_request())
         end
         if current_key == parent_key then
             self.resume(lookup)
         else
-            lookup.update = current_key
+            -- This is a background update. It shares the backend policy of the client's request.
+            lookup.update_key = current_key
             deps.tries.lend(parent_key, current_key)
         end
         return not lookup.only and lookup.id or nil
@@ -86,51 +99,54 @@ function _M.new(deps)
 
     --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
     function self.restore_status(lookup)
-        if lookup.drops then
+        if lookup.drops_errors then
             native.hooks().dropped(get_request())
         end
     end
 
     --- The header filter for requests without filters. It only acts if the request is a background update.
     function self.header()
-        local lookup = fits.cache and requests[entry.owner()]
-        if lookup and lookup.update == request_key() then
+        local lookup = layout_matches.cache and lookups[entry.owner()]
+        if lookup and lookup.update_key == request_key() then
             lookup.conf.updated(lookup)
         end
     end
 
+    -- The timer that checks all watched downloads. It repeats while any are left, unless the worker is exiting (`premature`).
     local function check_downloads(premature)
         for lookup, watched in pairs(downloads) do
             local bytes = watched.download:bytes()
-            if not bytes then
+            if not bytes then -- the download has ended
                 downloads[lookup] = nil
             elseif not watched.allows(lookup, bytes) then
                 downloads[lookup] = nil
                 watched.download:abort()
             end
         end
-        watching = not premature and next(downloads) and deps.later(WATCH_SECONDS, check_downloads)
+        timer_pending = not premature and next(downloads) and deps.later(WATCH_SECONDS, check_downloads)
     end
 
     --- Watch the download of the current response, and abort it when allows(lookup, bytes so far) returns false.
     -- Call this in the header filter.
     -- @treturn boolean false if the download cannot be watched
     function self.watch(lookup, allows)
-        watching = watching or deps.later(WATCH_SECONDS, check_downloads)
-        downloads[lookup] = watching and { download = download.current(), allows = allows } or nil
+        timer_pending = timer_pending or deps.later(WATCH_SECONDS, check_downloads)
+        downloads[lookup] = timer_pending and { download = download.current(), allows = allows } or nil
         return downloads[lookup] ~= nil
     end
 
     --- Clean up at the end of the current request.
     function self.finish(lookup)
-        requests[request_key()] = nil
+        lookups[request_key()] = nil
         if downloads[lookup] then -- assigning nil to a missing key would add the key, and rehash the table
             downloads[lookup] = nil
         end
-        if lookup.update then
-            deps.tries.lend(nil, lookup.update)
+        if lookup.update_key then
+            deps.tries.lend(nil, lookup.update_key) -- stops sharing the backend policy
         end
-        if lookup.withheld and not lookup.only then -- the client left while another request was filling the cache
+        -- The upstream is still withheld if the client left while another request was filling the cache. The log phase then sees no
+        -- upstream, so release the request's place in the concurrency limit here. $headgate_peer records that place.
+        if lookup.withheld and not lookup.only then
             deps.peers:finished(lookup.id, 0, deps.get)
             ngx.var.headgate_peer = ""
         end

@@ -38,12 +38,15 @@ _M.NOT_PASSED = {
     ["transfer-encoding"] = true, upgrade = true,
 }
 
-local out, path = buffer.new(), buffer.new()
+-- `out` holds the head that is being written. `target_copy` is a scratch buffer for begin().
+local out, target_copy = buffer.new(), buffer.new()
 
 --- Terminate the WORD or LINE that begins at the offset `start` of the buffer, and percent-encode any forbidden characters in it.
 local function end_field(start, kind)
     local length = #out - start
     out:put(kind.ending)
+    -- In a clean field, the first forbidden character is the terminator itself. Otherwise, empty the buffer with get(), and write it
+    -- again with the field encoded.
     if C.strcspn(out:ref() + start, kind.stops) ~= length then
         local text = out:get()
         out:put(sub(text, 1, start), encode(sub(text, start + 1, start + length), kind.class),
@@ -85,8 +88,9 @@ function _M.begin(method, target, host)
     out:reset():put(method)
     end_field(0, WORD)
     local start = #out
-    path:reset():put(target, " ")
-    out:put(path:ref()[0] == SLASH and "" or "/", target)
+    -- Copy the target to a buffer, so that its first byte can be read whatever its type. The space covers an empty target.
+    target_copy:reset():put(target, " ")
+    out:put(target_copy:ref()[0] == SLASH and "" or "/", target)
     end_field(start, WORD)
     out:put("HTTP/1.1\r\n")
     _M.add("Host", host)
@@ -94,7 +98,7 @@ end
 
 --- Copy the client's headers into the head.
 -- @tparam table dropped the headers to leave out: a result of names() that includes NOT_PASSED
--- @tparam cdata headers the array that r.header_list(true) returns
+-- @tparam cdata headers a C array from r.header_list(true). Each element has a key and a value, both with data and len.
 -- @tparam number n the length of that array
 function _M.pass_on(dropped, headers, n)
     for i = 0, n - 1 do

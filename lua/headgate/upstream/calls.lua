@@ -7,8 +7,10 @@ local pool = require("headgate.upstream.balancer").pool
 
 local _M = {}
 
+-- The connection pool: at most 128 idle connections, 1,000 requests per connection, and an idle timeout of 4 seconds.
 local KEEPALIVE = { size = 128, requests = 1000, seconds = 4 }
 local TIMEOUT_SECONDS = 10
+-- The size limit for the body of a response, in bytes.
 _M.MAX_ANSWER = 256 * 1024
 local CALL_HEADER = "x-headgate-call"
 
@@ -18,16 +20,21 @@ local CALL_HEADER = "x-headgate-call"
 function _M.direct(backend)
     head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(backend.profile, backend.http2 and "h2" or "",
         backend.tls or "", backend.upstream))
-    head.add("TE", "trailers")
+    head.add("TE", "trailers") -- gRPC servers require this header
 end
 
 --- Build a request for upstream/client.lua.
--- @tparam table backend the call's destination as the daemon pushed it: upstream, and optionally profile, http2 and tls
+-- @tparam table backend the call's destination as the daemon pushed it
+--   upstream  the ID of the upstream
+--   profile   the name of the profile, or nil if a cosocket can make the call
+--   http2     true to use HTTP/2
+--   tls       the name of the pushed TLS settings, or nil
 -- @tparam table headers values by lower-case name, including host
 function _M.request(backend, method, target, headers)
     local host = headers.host or ""
     head.begin(method, target, host)
     for name, values in pairs(headers) do
+        -- Leave out the hop-by-hop headers (NOT_PASSED), and a forged header for the internal server.
         if not head.NOT_PASSED[name] and name ~= CALL_HEADER then
             for _, value in ipairs(type(values) == "table" and values or { values }) do
                 head.add(name, value)
@@ -39,6 +46,7 @@ function _M.request(backend, method, target, headers)
     end
     return {
         method = method, host = host, head = head.finish(),
+        -- `through` makes the client send the request through the internal server.
         timeout = TIMEOUT_SECONDS, keepalive = KEEPALIVE, through = backend.profile ~= nil,
         max_answer = _M.MAX_ANSWER,
     }
@@ -59,17 +67,20 @@ function _M.server(deps)
     local ngx, get, handover = deps.ngx, deps.get, deps.handover
 
     local function route()
-        handover.forget()
+        handover.forget() -- clears any values that an earlier request at the same memory address has left
+        -- The header has the form "profile,h2,TLS settings,upstream ID". The second and third part may be empty.
         local profile, version, tls, id =
             (get("http_x_headgate_call") or ""):match("^(.-),(.-),(.-),(.+)$")
         local upstream = deps.profiles[profile] and deps.upstreams:get(id, deps.state:stamp())
+        -- Choose the keepalive pool. A call without TLS settings only comes here for HTTP/2, so it uses the upstream's gRPC pool.
+        -- Otherwise secure() applies the TLS settings and returns their pool, or nil if they are unusable.
         local pool_name = upstream and (tls == "" and pool(upstream, "_grpc")
             or deps.policy_tries.secure(tls, upstream, version == "h2"))
         if not pool_name then
             return ngx.exit(503)
         end
         ngx.req.clear_header("X-Headgate-Call")
-        handover.give(id)
+        handover.give(id) -- the balancer phase will pick an endpoint of this upstream
         ngx.var.hg_pool = pool_name
         return ngx.exec("@" .. profile)
     end

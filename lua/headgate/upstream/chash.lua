@@ -24,7 +24,7 @@ local mt = { __index = _M }
 
 local POINTS = 8
 local PROBES = 16
-local RING = 4294967296
+local RING_SIZE = 4294967296
 -- The heaviest peer has at most this many times the points of an ordinary one.
 local MAX_UNITS = 32
 -- The maximum number of points on the ring. It is exceeded only if that is needed to give each peer POINTS points.
@@ -47,7 +47,7 @@ end
 
 --- Convert a signed 32-bit hash to an unsigned position on the ring.
 local function ring_position(h)
-    return h < 0 and h + RING or h
+    return h < 0 and h + RING_SIZE or h
 end
 
 --- A second hash of an address, so that two addresses practically never collide in both.
@@ -66,8 +66,7 @@ local function greatest_divisor(a, b)
     return a
 end
 
---- How many points each peer has.
--- @treturn function function(peer) number
+--- Return a function(peer) that gives the peer's number of points on the ring, in proportion to its weight.
 local function point_counter(peers)
     local divisor, largest, sum, equal = 0, 0, 0, true
     for i = 1, #peers do
@@ -79,6 +78,8 @@ local function point_counter(peers)
         return function() return POINTS end
     end
     local limit = max(MAX_POINTS, POINTS * #peers)
+    -- `unit` is the weight that earns POINTS points. It is the weights' greatest common divisor, unless that would give the heaviest
+    -- peer more than MAX_UNITS units, or the ring more than `limit` points.
     local unit = max(divisor, largest / MAX_UNITS, sum * POINTS / limit)
     return function(peer)
         return max(1, floor(peer.weight / unit * POINTS + 0.5))
@@ -129,40 +130,45 @@ local function build_ring(self, hash)
     for i = 1, #peers do
         count = count + points_of(peers[i])
     end
-    local slots, shift = 1, 32
+    -- Use about one slot per point, rounded up to a power of two.
+    local slots = 1
     while slots < count do
-        slots, shift = slots * 2, shift - 1
+        slots = slots * 2
     end
-    local positions, at = new_array("uint32_t[?]", count), 0
+    -- First pass: compute the position of every point, and count the points of slot s in starts[s + 1].
+    local positions, point_index = new_array("uint32_t[?]", count), 0
     local starts = new_array("int32_t[?]", slots + 1)
     for i = 1, #peers do
-        -- A NodePort with one pod behind it takes that pod's place on the ring.
+        -- If the peer is a NodePort with one pod behind it, `pod` is that pod's address, and the peer takes the pod's place on the ring.
         local address = peers[i].pod or peers[i].address
         local first, step = hash(address), fnv(address)
         self.seeds[i] = step
         local point = 0
         for j = 1, points_of(peers[i]) do
+            -- ketama derives each point from the previous one. Otherwise, the j-th point comes from the address's two hashes.
             point = self.ketama and ketama.point(first, point)
                 or ring_position(mix(tobit(first + multiply(step, j))))
-            positions[at], at = point, at + 1
-            local slot = floor(point / RING * slots) + 1
+            positions[point_index], point_index = point, point_index + 1
+            local slot = floor(point / RING_SIZE * slots) + 1
             starts[slot] = starts[slot] + 1
         end
     end
+    -- Sum up the counts, so that starts[s] becomes the index of the first point of slot s.
     for i = 1, slots do
         starts[i] = starts[i] + starts[i - 1]
     end
     self.count, self.slots, self.starts = count, slots, starts
     self.points, self.owners = new_array("uint32_t[?]", count), new_array("int32_t[?]", count)
-    local free = new_array("int32_t[?]", slots)
-    ffi.copy(free, starts, slots * 4)
-    at = 0
+    -- Second pass: put each point at the next free index of its slot.
+    local next_free = new_array("int32_t[?]", slots)
+    ffi.copy(next_free, starts, slots * 4)
+    point_index = 0
     for i = 1, #peers do
         for _ = 1, points_of(peers[i]) do
-            local point = positions[at]
-            local slot = floor(point / RING * slots)
-            self.points[free[slot]], self.owners[free[slot]] = point, i
-            free[slot], at = free[slot] + 1, at + 1
+            local point = positions[point_index]
+            local slot = floor(point / RING_SIZE * slots)
+            self.points[next_free[slot]], self.owners[next_free[slot]] = point, i
+            next_free[slot], point_index = next_free[slot] + 1, point_index + 1
         end
     end
     sort_slots(self)
@@ -173,12 +179,16 @@ end
 -- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
 -- @tparam function hash function(string) returns a 32-bit number
 -- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
--- @tparam boolean|nil sticky true lets a peer keep its keys while it is only paused (see affinity/resumable.lua)
+-- @tparam boolean|nil sticky true lets a peer keep its keys during a short hang, such as a garbage collection
 -- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
-        peers = peers, hash = hash, weights = {}, seeds = {}, chosen = {}, round = 0,
-        ketama = as_ketama or false, pods = {}, sticky = sticky or false,
+        peers = peers, hash = hash, ketama = as_ketama or false, sticky = sticky or false,
+        -- Copies for has_same_peers(), because a later push changes the peer tables in place.
+        weights = {}, pods = {},
+        seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
+        -- Each lookup is a new round. ranked() excludes peer i by setting chosen[i] = round, so no lookup needs to clear the table.
+        chosen = {}, round = 0,
     }, mt)
     for i = 1, #peers do
         self.weights[i], self.chosen[i] = peers[i].weight, 0
@@ -197,7 +207,7 @@ end
 --- Return the index of the first point at or after a position, wrapping around at the end of the ring.
 local function next_point(self, position)
     local points, count = self.points, self.count
-    local i = self.starts[floor(position / RING * self.slots)]
+    local i = self.starts[floor(position / RING_SIZE * self.slots)]
     while i < count and points[i] < position do
         i = i + 1
     end
@@ -206,7 +216,7 @@ end
 
 local function distance(from, to)
     local d = to - from
-    return d < 0 and d + RING or d
+    return d < 0 and d + RING_SIZE or d
 end
 
 --- Return a key's first probe position, the step between its probes (double hashing), and the number of probes.
@@ -220,12 +230,12 @@ end
 
 local function forward(position, step)
     local next_position = position + step
-    return next_position < RING and next_position or next_position - RING
+    return next_position < RING_SIZE and next_position or next_position - RING_SIZE
 end
 
 --- Return the index of the peer that gets a key if all peers are available.
 local function closest_peer(self, key_hash)
-    local points, best, min_distance = self.points, 0, RING
+    local points, best, min_distance = self.points, 0, RING_SIZE
     local position, step, probe_count = probes(self, key_hash)
     for _ = 1, probe_count do
         local i = next_point(self, position)
@@ -242,28 +252,32 @@ end
 -- self.chosen excludes the peers that the current call of ranked() has already passed over.
 local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
+    -- A peer is eligible if this request has not tried it and it is not blocked, for example by an ejection. A resumable peer may be
+    -- blocked by a short hang, but still keeps its sticky sessions.
     local available = eligible(peer, ctx) or self.sticky and resumable(peer, ctx.tried)
     if self.chosen[peer_index] == self.round or not available then
         return false
     end
     local share = peer.share
-    return ignore_slow_start or not share or ring_position(mix(bxor(key_hash, self.seeds[peer_index]))) < share * RING
+    -- Hashing the key with the peer's seed selects a stable subset of the keys, which grows with the share.
+    return ignore_slow_start or not share or ring_position(mix(bxor(key_hash, self.seeds[peer_index]))) < share * RING_SIZE
 end
 
 --- Like closest_peer, but skip the peers that is_admitted rejects. Returns nil if it rejects all of them.
 local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
     local points, owners, count = self.points, self.owners, self.count
-    local best, min_distance = nil, RING
+    local best, min_distance = nil, RING_SIZE
     local position, step, probe_count = probes(self, key_hash)
     for _ = 1, probe_count do
-        local i, left = next_point(self, position), count
-        while left > 0 and not is_admitted(self, owners[i], key_hash, ctx, ignore_slow_start) do
-            i, left = i + 1, left - 1
+        -- Walk along the ring to the first point of an admitted peer, at most once around.
+        local i, points_left = next_point(self, position), count
+        while points_left > 0 and not is_admitted(self, owners[i], key_hash, ctx, ignore_slow_start) do
+            i, points_left = i + 1, points_left - 1
             if i == count then
                 i = 0
             end
         end
-        if left == 0 then
+        if points_left == 0 then
             return nil
         end
         local d = distance(position, points[i])
@@ -280,6 +294,7 @@ local function choose_peer(self, key_hash, ctx)
     if is_admitted(self, peer_index, key_hash, ctx, false) then
         return peer_index
     end
+    -- If slow start rules out every available peer, ignore it rather than fail the request.
     return closest_admitted_peer(self, key_hash, ctx, false) or closest_admitted_peer(self, key_hash, ctx, true)
 end
 

@@ -4,7 +4,8 @@
 local buffer = require "string.buffer"
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
-local PIECE = require("headgate.upstream.call_head").PIECE
+-- 127 bytes, the longest string that LuaJIT hashes completely.
+local SHORT_STRING_BYTES = require("headgate.upstream.call_head").PIECE
 local answer_head = require "headgate.upstream.answer_head"
 
 local find, format, lower, match = string.find, string.format, string.lower, string.match
@@ -20,34 +21,42 @@ local MAX_BODY, BODY_SECONDS = 16 * 1024, 0.05
 -- This many bytes of a response head are read as short strings, because long ones collide in LuaJIT's string table (call_head.lua).
 local SHORT_READ_BYTES = 2048
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
+-- The maximum number of spare buffers, and the largest buffer that is kept as a spare.
 local MAX_SPARE, SPARE_BYTES = 128, 4096
 
 -- Buffers for heads that no call is using.
 local spare_buffers = {}
 
--- A call is the state of one request: request, now, deadline, socket, and the fields of the
--- balancer's context. It is not kept in closures, because LuaJIT cannot compile their creation.
+-- A "call" is the state of one request. It is a table, because LuaJIT cannot compile the creation of closures. Its fields are:
+--   request         see _M.new()
+--   now, deadline   the clock, and the time by which the response must have arrived
+--   socket          the connection of the current try
+--   socket_timeout  the timeout that update_timeout() last set on that socket, in seconds; false if it has set none
+--   tries           how many tries have failed
+--   tried, any      for the balancer's pick(): the set of failed addresses, and whether ejected peers may be picked
 
 --- Set the socket's timeout to the time that remains until the call's deadline.
 -- @treturn boolean whether any time remains
 local function update_timeout(call)
-    local left = call.deadline - call.now()
-    if left ~= call.left then
-        call.left = left
-        call.socket:settimeout(max(1, left * 1000))
+    local seconds_left = call.deadline - call.now()
+    if seconds_left ~= call.socket_timeout then
+        call.socket_timeout = seconds_left
+        call.socket:settimeout(max(1, seconds_left * 1000))
     end
-    return left > 0
+    return seconds_left > 0
 end
 
 --- Read the status line and headers of the response, skipping any 1xx responses.
 -- @tparam userdata input an empty string.buffer. Afterwards it holds the bytes that were read beyond the head.
 -- @return the response, or nil and an error
 local function read_head(call, input)
-    local bytes_read, searched, first = 0, 0, true
+    local bytes_read, searched, is_first_response = 0, 0, true
     while true do
+        -- If new bytes have arrived, search them for the end of the head. `length` is only set once the head is complete.
         local length = #input > searched and answer_head.length(input, searched)
         if length then
             local response = answer_head.parse(input, length, call.request.wanted)
+            -- The status 101 switches protocols, which this client never asks for.
             if not response or response.status == 101 then
                 return nil, "the answer is not valid HTTP"
             end
@@ -55,16 +64,17 @@ local function read_head(call, input)
             if response.status >= 200 then
                 -- Do not reuse the connection after a 1xx: nginx forwards everything after it as an endless body, and reads
                 -- no further request.
-                response.persistent = response.persistent and first
+                response.persistent = response.persistent and is_first_response
                 return response
             end
-            searched, first = 0, false
+            searched, is_first_response = 0, false
         elseif bytes_read >= MAX_HEAD then
             return nil, "the headers of the answer are larger than 64 KiB"
         elseif not update_timeout(call) then
             return nil, "timeout"
         else
-            local chunk, err = call.socket:receiveany(bytes_read < SHORT_READ_BYTES and PIECE or MAX_HEAD - bytes_read)
+            local chunk, err = call.socket:receiveany(bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES
+                or MAX_HEAD - bytes_read)
             if not chunk then
                 return nil, err
             end
@@ -74,6 +84,7 @@ local function read_head(call, input)
     end
 end
 
+-- response.persistent is true if the HTTP version allows keepalive. "Connection: close" overrides it.
 local function allows_keepalive(response)
     local options = response.headers.connection
     return response.persistent and not (options and find(lower(concat(options)), "close", 1, true))
@@ -98,6 +109,7 @@ local function drain_body(call, response, input)
     if call.request.max_answer then
         return read_body(call, response, input:get())
     end
+    -- The caller does not want the body. Read and discard it only if it has a known, small length and is still incomplete.
     local length = not chunked and answer_head.content_length(response)
     if not length or length > MAX_BODY or length <= bytes_read then
         return length == bytes_read
@@ -113,6 +125,7 @@ local function drain_body(call, response, input)
     return bytes_read == length
 end
 
+-- Return the headers Content-Length and Connection, where they are needed, and the empty line that ends the head.
 local function end_of_head(request)
     local ending = request.keepalive and "\r\n" or "Connection: close\r\n\r\n"
     local length = request.length or request.body and #request.body
@@ -133,12 +146,12 @@ end
 local function write_request(call)
     local request = call.request
     local body, pieces = request.body, request.head
-    local streams = type(body) == "function"
+    local is_streamed = type(body) == "function"
     local n = #pieces -- append to the list, because sending a nested table costs 25 % more
-    pieces[n + 1], pieces[n + 2] = end_of_head(request), not streams and body or nil
+    pieces[n + 1], pieces[n + 2] = end_of_head(request), not is_streamed and body or nil
     local ok, err = send(call, pieces)
     pieces[n + 1], pieces[n + 2] = nil, nil -- the request may be sent again
-    if ok and streams then
+    if ok and is_streamed then
         for piece in body do
             ok, err = send(call, piece)
             if not ok then
@@ -168,10 +181,12 @@ local function exchange(call, reuse_count)
     local input = table.remove(spare_buffers) or buffer.new()
     local response, reason = read_head(call, input)
     local reusable = response and keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
-    local ended = response and (reusable or request.max_answer) and drain_body(call, response, input)
-    if not (reusable and ended and socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)) then
+    -- Read the body only if the caller wants it, or to make the connection reusable.
+    local fully_read = response and (reusable or request.max_answer) and drain_body(call, response, input)
+    if not (reusable and fully_read and socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)) then
         socket:close()
     end
+    -- Keep the buffer for another call, unless it has grown large. reserve(0) returns its capacity.
     local _, capacity = input:reset():reserve(0)
     if #spare_buffers < MAX_SPARE and capacity <= SPARE_BYTES then
         spare_buffers[#spare_buffers + 1] = input
@@ -182,7 +197,7 @@ end
 local function new_socket(deps, call)
     local socket = deps.tcp()
     socket:settimeout(CONNECT_MS)
-    call.socket, call.left = socket, false
+    call.socket, call.socket_timeout = socket, false
     return socket
 end
 
@@ -205,6 +220,7 @@ local function destination(peer, request)
     return target
 end
 
+-- Report whether a request may be sent again after an error, although the peer may already have received it.
 local function may_repeat(request, reason)
     return reason ~= "timeout" and (request.repeatable or not request.body)
 end
@@ -220,6 +236,7 @@ local function send_through_nginx(deps, call, id)
         end
         local reuse_count = socket:getreusedtimes()
         local response, reason = exchange(call, reuse_count)
+        -- Try again only if a reused connection has failed, because nginx may just have closed it.
         if response or reuse_count == 0 or not may_repeat(call.request, reason) then
             return response, reason
         end
@@ -229,23 +246,23 @@ end
 --- Send the request to one peer.
 -- @return the response; or nil, an error, and whether another try may follow
 local function try_one_peer(deps, call, upstream)
-    local runtime = upstream.runtime
-    runtime:look()
+    local runtime = upstream.runtime -- the health of the upstream's peers; see runtime.lua
+    runtime:look() -- applies the ejections that other workers have published
     local peer = pick(upstream, call)
     if not peer then
         return nil, nil, false
     end
     local socket, target = new_socket(deps, call), destination(peer, call.request)
-    local ok, reason = socket:connect(target.address, target.port, target)
-    local reuse_count, response = ok and socket:getreusedtimes() or 0, nil
-    if ok then
+    local connected, reason = socket:connect(target.address, target.port, target)
+    local reuse_count, response = connected and socket:getreusedtimes() or 0, nil
+    if connected then
         response, reason = exchange(call, reuse_count)
     else
         -- Only a failed connect counts against the peer's health. Other errors may be caused by the request.
         runtime:unreachable(peer)
     end
     if response then
-        runtime:answered(peer)
+        runtime:answered(peer) -- resets the peer's count of consecutive failures
         return response
     end
     -- The peer may have closed a keepalive connection just now, which is not a failed try.
@@ -253,8 +270,9 @@ local function try_one_peer(deps, call, upstream)
         call.tries, call.tried = call.tries + 1, call.tried or {}
         call.tried[peer.address] = true
     end
-    return nil, peer.address .. ": " .. reason, (not ok or may_repeat(call.request, reason))
-        and call.tries < TRIES and call.now() < call.deadline
+    -- Without a connection nothing was sent, so any request can be repeated.
+    local may_retry = (not connected or may_repeat(call.request, reason)) and call.tries < TRIES and call.now() < call.deadline
+    return nil, peer.address .. ": " .. reason, may_retry
 end
 
 --- Create the client. It tries up to three peers for each request.
@@ -282,7 +300,7 @@ function _M.new(deps)
     return function(upstream, request)
         local call = {
             request = request, now = deps.now, deadline = deps.now() + request.timeout, tries = 0,
-            socket = false, left = false, any = false,
+            socket = false, socket_timeout = false, any = false,
         }
         if request.through then
             return send_through_nginx(deps, call, upstream.runtime.id)
@@ -291,7 +309,7 @@ function _M.new(deps)
         while may_retry do
             local reason
             response, reason, may_retry = try_one_peer(deps, call, upstream)
-            err = reason or err
+            err = reason or err -- if no peer was left to try, keep the previous error
         end
         return response, not response and (err or "it has no endpoints") or nil
     end

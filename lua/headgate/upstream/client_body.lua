@@ -34,6 +34,7 @@ local function new_reader(text, read_more)
     end
     function reader.pass(n, consume)
         while n > 0 do
+            -- Refill the buffer if it is empty, and take up to n bytes from it.
             local piece = (reader.left() > 0 or fill()) and next_bytes(min(n, reader.left()))
             if not piece or not consume(piece) then
                 return false
@@ -46,7 +47,7 @@ local function new_reader(text, read_more)
         repeat
             local stop = find(text, "\r\n", position, true)
             if stop then
-                return sub(next_bytes(stop - position + 2), 1, -3)
+                return sub(next_bytes(stop - position + 2), 1, -3) -- consumes the CRLF, but does not return it
             end
         until reader.left() > LONGEST_LINE or not fill()
         return nil
@@ -65,6 +66,7 @@ local function read_chunked(reader, consume, trailers)
             return false
         end
     end
+    -- Trailers follow the last chunk, up to an empty line.
     for line in reader.line do
         local name, value = match(line, "^([^:]+):%s*(.*)")
         if not name then
@@ -109,6 +111,7 @@ function _M.read(response, text, receive, max_bytes, sink)
     elseif length then
         complete = reader.pass(length, consume)
     else
+        -- The body ends when the peer closes the connection. After any other error, it is incomplete.
         reader.pass(math.huge, consume)
         response.body = err == "closed" and concat(pieces) or nil
         return false
