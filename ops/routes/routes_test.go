@@ -17,6 +17,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
+// ingressRoute returns a route of the Ingress shop/<name> that leads to port 80 of the Service with the same name.
 func route(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
 	return &model.Route{
 		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters, Profile: model.Profile{Steps: len(filters) > 0},
@@ -25,6 +26,10 @@ func route(kind model.PathType, path, name string, filters ...model.Filter) *mod
 	}
 }
 
+// shopTable returns a routing table with three routes:
+//   - a.test/Cart has a CORS filter and no traffic, and its Service has a problem.
+//   - a.test/ is healthy and has the most traffic. The problem of its Ingress concerns another path.
+//   - b.test/x+ has no endpoints, and all its requests fail.
 func shop() Table {
 	return Table{
 		Model: &model.Model{
@@ -39,7 +44,7 @@ func shop() Table {
 			),
 		},
 		Problems: []problem.Problem{
-			{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.BackendNotFound, Field: "spec.rules[1]"}, // of another path
+			{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.BackendNotFound, Field: "spec.rules[1]"},
 			{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}},
 		},
 		Traffic: func(_ model.HostName, sources ...model.Source) traffic.Figures {
@@ -49,16 +54,19 @@ func shop() Table {
 	}
 }
 
+// A path is "closed" if the gateway itself rejects its requests. Here the route of /Cart has an invalid allow-list, and the catch-all
+// route must not serve /Cart in its place.
 func TestClosed(t *testing.T) {
 	table := shop()
 	cart, web := table.Model.Hosts[0].Routes[0], table.Model.Hosts[0].Routes[1]
 	cart.Unavailable = "its allow-list is invalid"
 	web.Closings = []model.Closing{{Match: cart.Match, For: cart.Source}}
+	// A label identifies a route in the traffic statistics by its host, Ingress, Service and port.
 	for label, want := range map[string]string{
 		"a.test\nshop/cart\ncart\n80":   "/Cart is closed: its allow-list is invalid",
 		"a.test\nshop/web\nweb\n80":     "/Cart is closed: Ingress shop/cart restricts access to it",
 		"b.test\nshop/cart\ncart\n80":   "",
-		"b.test\nshop/empty\nempty\n80": "", // a Service without endpoints is at fault itself
+		"b.test\nshop/empty\nempty\n80": "", // a lack of endpoints does not count as closed
 	} {
 		if got := table.Closed(traffic.ParseLabel(label)); got != want {
 			t.Errorf("%q: got %q, want %q", label, got, want)
@@ -67,6 +75,7 @@ func TestClosed(t *testing.T) {
 }
 
 func TestSearch(t *testing.T) {
+	// Each expected text has the total number of matches, and the paths of the first two.
 	for q, want := range map[Query]string{
 		{}:                             "3: /Cart /",
 		{Words: "https://A.test/cART"}: "1: /Cart",
@@ -103,6 +112,7 @@ func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 	}
 }
 
+// An outline is a partial model that is decoded from the state pushed to nginx. It must yield the same route list as the full model.
 func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 	list := func(table Table) (all []Route) {
 		hits, _, _ := table.Search(Query{}, 10)
@@ -121,6 +131,7 @@ func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 	}
 }
 
+// largeTable returns shopTable with 50,000 more routes, on 10,000 hosts.
 func large() Table {
 	table := shop()
 	for i := range 10_000 {

@@ -7,14 +7,17 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// addVariants fills in what may differ between the backends of a rule.
+// addVariants fills in the backends, filters, policies and problems of a route in the API's route list. A rule that splits its traffic
+// by weight is stored as one model.Route per backend, called a variant. The list shows such a rule as one entry, so addVariants merges
+// all variants of the search result hit into out.
 func (t Table) addVariants(out *Route, hit Hit) {
 	served := false
 	for _, r := range hit.variants {
-		out.Filters, out.Problems = appendNew(out.Filters, appendFilters(nil, hit.host, r)), appendNew(out.Problems, t.problems(hit.host, r))
+		out.Filters = appendNew(out.Filters, appendFilters(nil, hit.host, r))
+		out.Problems = appendNew(out.Problems, t.problems(hit.host, r))
 		out.Policies = appendNew(out.Policies, slices.Clone(r.Policies))
 		var weight *uint32
-		if r.Variant.Number > 0 {
+		if r.Variant.Number > 0 { // 0 means that the rule has no traffic split
 			weight = &r.Variant.Weight
 		}
 		for _, b := range r.Backends {
@@ -30,12 +33,13 @@ func (t Table) addVariants(out *Route, hit Hit) {
 	out.Partly = served && out.Unavailable != ""
 }
 
-// appendNew appends what the list did not have.
+// appendMissing appends the elements of more that list does not contain yet. It modifies more.
 func appendNew[T comparable](list, more []T) []T {
 	return append(list, slices.DeleteFunc(more, func(one T) bool { return slices.Contains(list, one) })...)
 }
 
-// figures are those of all backends. The proxy counts by host name, whatever the listener is.
+// trafficOf returns the combined traffic statistics of all backends of a rule. The proxy counts by hostname, so the result covers all
+// listeners.
 func (t Table) figures(hit Hit) traffic.Figures {
 	var sources []model.Source
 	for _, r := range hit.variants {
@@ -46,6 +50,7 @@ func (t Table) figures(hit Hit) traffic.Figures {
 	return t.Traffic(hit.host.Name, sources...)
 }
 
+// portOf returns the address and port of a Gateway listener, or nil if the listener is unknown.
 func (t Table) portOf(id model.ListenerID) *model.Port {
 	if id == "" || t.Model.Gateways == nil {
 		return nil

@@ -1,5 +1,5 @@
-// Package scrapeconfig writes what Prometheus needs to scrape one edge host: a ScrapeConfig of the Prometheus Operator, or an entry
-// of prometheus.yml. It does no I/O; `headgate scrape-config` prints the result.
+// Package scrapeconfig generates the configuration with which Prometheus scrapes one edge host. The result is a ScrapeConfig for the
+// Prometheus Operator, or an entry for prometheus.yml. The package does no I/O; `headgate scrape-config` prints the result.
 package scrapeconfig
 
 import (
@@ -20,26 +20,27 @@ import (
 
 // Options are the flags of the command.
 type Options struct {
-	// Address is the IP address or DNS name at which Prometheus reaches the host; "" means the one that the host listens on.
+	// Address is the IP address or DNS name at which Prometheus reaches the host. It defaults to the host's listen address.
 	Address string
-	// Authority is the PEM of the authorities to trust; nil means the last certificate that the host presents.
+	// CAPEM holds the CA certificates to trust. If it is nil, Prometheus trusts the last certificate of the host's chain.
 	Authority []byte
-	// Credentials names the Secret with the token or the client certificate, or the files without their extensions.
+	// Credentials names the Secret with the token or client certificate. For prometheus.yml, it is the name of their files without the
+	// extension.
 	Credentials       string
 	ClientCertificate bool
 	Namespace         string
 	Labels            map[string]string
-	// KeepNamespace leaves the label namespace of ingress-nginx's metrics as it is.
+	// KeepNamespace turns off the rewriting of the label "namespace" in the ingress-nginx compatible metrics.
 	KeepNamespace bool
 }
 
-// Scrape is the scrape of one host.
+// Scrape holds the validated settings for scraping one host.
 type Scrape struct {
 	options          Options
-	host, name       string // name is that of the objects and files
-	address          string // with the port
-	serverName       string // "" if the certificate is valid for the address
-	trusted          []byte // PEM
+	host, name       string // name is used for the generated objects and files, such as "headgate-edge-1"
+	address          string // host:port
+	serverName       string // the TLS name to verify; "" if the certificate is valid for the address
+	trusted          []byte // the certificates that Prometheus trusts, as PEM
 	pinned, relabels bool
 }
 
@@ -50,7 +51,7 @@ var (
 	notInNames = regexp.MustCompile(`[^a-z0-9]+`)
 )
 
-// New checks the options against the target. An error names the flag to change.
+// New validates the options against the host's metrics endpoint. An error names the flag to change.
 func New(t remotemetrics.Target, o Options) (*Scrape, error) {
 	if o.ClientCertificate && !t.ClientCertificates {
 		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
@@ -76,7 +77,7 @@ func New(t remotemetrics.Target, o Options) (*Scrape, error) {
 	return s, s.trust(t.Chain, reached)
 }
 
-// trust chooses the certificate and the name by which Prometheus verifies the host.
+// configureTLS chooses the certificates and the server name with which Prometheus verifies the host. der is the host's certificate chain.
 func (s *Scrape) trust(der [][]byte, reached string) error {
 	chain, err := x509.ParseCertificates(bytes.Join(der, nil))
 	if err != nil || len(chain) == 0 {
@@ -87,7 +88,7 @@ func (s *Scrape) trust(der [][]byte, reached string) error {
 		if len(leaf.DNSNames) == 0 {
 			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it", reached)
 		}
-		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1)
+		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1) // any label satisfies a wildcard
 	}
 	if s.options.Authority == nil {
 		s.trusted = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[len(chain)-1].Raw})
@@ -110,7 +111,8 @@ func (s *Scrape) trust(der [][]byte, reached string) error {
 	return nil
 }
 
-// Pinned reports whether Prometheus would trust only the current certificate, although an authority has issued it.
+// Pinned reports whether Prometheus would trust only the host's current certificate, although a CA issued it. Scrapes would then fail
+// after a renewal.
 func (s *Scrape) Pinned() bool { return s.pinned }
 
 // Certificate returns the PEM that Prometheus is to trust.
@@ -144,7 +146,7 @@ func (s *Scrape) Operator() ([]byte, error) {
 	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrape), err
 }
 
-// Prometheus returns an entry of scrape_configs. Its files lie beside prometheus.yml.
+// Prometheus returns an entry for scrape_configs. The files that it refers to must be in the same folder as prometheus.yml.
 func (s *Scrape) Prometheus() ([]byte, error) {
 	tls := object{"ca_file": s.name + ".crt"}
 	job := object{"job_name": s.name, "scheme": "https", "static_configs": s.targets(), "tls_config": tls}
@@ -162,13 +164,14 @@ func (s *Scrape) Prometheus() ([]byte, error) {
 	return yaml.Marshal([]object{job})
 }
 
-// targets gives all hosts one job, which the alert rules select.
+// targets returns the static target. All hosts get the label job="headgate", because the alert rules select on it.
 func (s *Scrape) targets() []object {
 	return []object{{"targets": []string{s.address}, "labels": object{"job": "headgate", "instance": s.host}}}
 }
 
-// relabelings do to the metrics of ingress-nginx what its ServiceMonitor did, and its dashboard expects: namespace is that of the
-// controller, and exported_namespace that of the Ingress. Our own metrics keep their label namespace.
+// relabelings returns rules that label the nginx_ingress_controller_* metrics as ingress-nginx's ServiceMonitor does, and as its
+// dashboard expects. "namespace" becomes the controller's namespace, and "exported_namespace" the Ingress's namespace. headgate's own
+// metrics are not changed. The arguments are the two YAML keys that the Operator and prometheus.yml spell differently.
 func relabelings(sources, target string) []object {
 	const theirs = "nginx_ingress_controller_.+;(.+)"
 	return []object{
