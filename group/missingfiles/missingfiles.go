@@ -1,7 +1,10 @@
 // Package missingfiles finds the installed files that a new host lacks: plugins, nginx directives and the country database.
 //
-// A new host asks the other hosts once which files they have, and expects to get the same. Only names travel between hosts, because code
-// and directives must come from root. Files that are added or removed later are not expected: the administrator changes one host after
+// When a host joins a group of edge hosts, it asks the others which files they have, and expects the administrator to install the same
+// files. Only names travel between hosts, because code and directives must come from root.
+//
+// Files that appear on other hosts later do not count as missing. The administrator changes one host at a time, and such a rollout
+// must not make a host give up its virtual IPs. Package group/drift reports those differences.
 // the other, and that must not make a host give up its addresses. group/drift reports such differences.
 package missingfiles
 
@@ -19,18 +22,18 @@ import (
 )
 
 const (
-	// For eagerTime after its start, a new host asks at eagerInterval, so that it has the answer before it takes an address.
+	// A new host polls at fastPollInterval during its first fastPollPeriod, so that it has the list before it takes a virtual IP.
 	eagerTime     = time.Minute
 	eagerInterval = 250 * time.Millisecond
 	interval      = 5 * time.Second
 	askTimeout    = 2 * time.Second
-	// maxListBytes keeps an answer within one message.
+	// maxListBytes limits the list of names, so that a response fits into one message.
 	maxListBytes = 24 << 10
 )
 
-// Config connects a Checker. All fields are required.
+// Config holds the settings and dependencies of a Checker. All fields are required.
 type Config struct {
-	// File keeps the expectation over a restart.
+	// File is the path of the state file that preserves the list of expected files across restarts.
 	File string
 	// IsNew is true at the first start of a host that belongs to a group.
 	IsNew   bool
@@ -40,17 +43,17 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// expectation is the content of Config.File. The file exists only while the host has something to ask or to get.
+// expectation is the content of Config.File. The file exists only while the host waits for the list or for a file on it.
 type expectation struct {
 	// Unasked is true until another host has listed its files.
 	Unasked bool `json:"unasked,omitempty"`
-	// Files are those of the other hosts that this host has not had yet, sorted.
+	// Files are the sorted names of the files that other hosts have and that were never installed on this host.
 	Files []string `json:"files,omitempty"`
 }
 
 func (e expectation) met() bool { return !e.Unasked && len(e.Files) == 0 }
 
-// Checker is the part of one host. Its methods may be called from any goroutine.
+// Checker tracks the files that the local host is missing. It is safe for concurrent use.
 type Checker struct {
 	cfg Config
 
@@ -58,10 +61,10 @@ type Checker struct {
 	expected expectation
 }
 
-// New reads nothing before Start.
+// New returns a Checker. The state file is not read until Start.
 func New(c Config) *Checker { return &Checker{cfg: c} }
 
-// Start reads the expectation of an earlier run. A new host stores at once that it has to ask, because it will not be new after a restart.
+// Start loads the state file. A new host immediately saves that it still needs the list, because IsNew will be false after a restart.
 func (c *Checker) Start(context.Context) error {
 	stored, err := statefile.Load(c.cfg.File, statefile.JSON[expectation])
 	if err != nil {
@@ -76,7 +79,7 @@ func (c *Checker) Start(context.Context) error {
 	return nil
 }
 
-// Run asks the other hosts for as long as this host lacks something. It returns when ctx ends.
+// Run polls the other hosts until no file is missing. It returns when ctx ends.
 func (c *Checker) Run(ctx context.Context) error {
 	for started := time.Now(); !c.current().met(); {
 		pause := interval
@@ -94,7 +97,8 @@ func (c *Checker) Run(ctx context.Context) error {
 	return nil
 }
 
-// CatchUp asks the other hosts now, so that `headgate status --wait` does not pass a host just before it learns what it lacks.
+// CatchUp polls the other hosts immediately. Otherwise `headgate status --wait` could report success just before the host learns that
+// files are missing.
 func (c *Checker) CatchUp(ctx context.Context) error {
 	if !c.current().met() {
 		c.check(ctx)
@@ -102,7 +106,7 @@ func (c *Checker) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-// Unasked reports that this host is new, and that no other host has listed its files yet.
+// AwaitsFileList reports whether this host is new and has not yet received the file list of any other host.
 func (c *Checker) Unasked() bool { return c.current().Unasked }
 
 // Lacks returns the expected files that are not installed, sorted.
@@ -124,14 +128,16 @@ func (c *Checker) current() expectation {
 	return c.expected
 }
 
+// refresh fetches the file lists of the other hosts and updates the expectation. The first response sets the expected files.
+// From then on, the list only shrinks.
 func (c *Checker) check(ctx context.Context) {
 	theirs, answered, silent := c.askMembers(ctx)
-	installed, _ := c.cfg.Installed() // while they are not known, nothing is crossed off
+	installed, _ := c.cfg.Installed() // empty while the daemon is starting, so all files stay expected
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := c.expected
 	switch {
-	case answered == 0:
+	case answered == 0: // no new information
 	case next.Unasked:
 		next = expectation{Files: theirs}
 	case silent == 0:
@@ -144,7 +150,7 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// store replaces the expectation, even if the disk is full. c.mu is held.
+// store replaces the expectation in memory and on disk. A failed write is only logged. The caller must hold c.mu.
 func (c *Checker) store(next expectation) {
 	c.expected = next
 	var err error
@@ -173,14 +179,15 @@ type answer struct {
 	Files []string `json:"files"`
 }
 
-// askMembers returns the files that any other host has, sorted, and counts the hosts that have and have not answered.
+// fetchPeerFiles returns the sorted union of the other hosts' files, and the numbers of hosts that responded and failed.
 func (c *Checker) askMembers(ctx context.Context) (files []string, answered, silent int) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	// The hosts cannot be listed until the VIP process runs. No host has responded then, so Run tries again.
+	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[answer](c.cfg.Channel, question{}))
 	for _, result := range results {
-		// A host of release 0.3 cannot list its files. Waiting for its upgrade would make a rolling change look like a lack.
+		// A host of release 0.3 cannot list its files, and counts as having none. If this host waited for its upgrade, the list could arrive
+		// in the middle of a later rollout, whose files would wrongly count as missing.
 		if result.Err != nil && !result.Unsupported() {
 			silent++
 			continue

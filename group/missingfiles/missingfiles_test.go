@@ -23,7 +23,7 @@ const (
 	directives = "nginx file server/site.conf"
 )
 
-// host is one of a pair.
+// host is one of two simulated edge hosts. It also implements group.Channel by calling its partner's handler directly.
 type host struct {
 	file    string
 	partner *host
@@ -31,12 +31,12 @@ type host struct {
 
 	mu      sync.Mutex
 	checker *Checker
-	files   []string
-	fault   error // what its partner gets instead of an answer
+	files   []string // the names of the installed files
+	fault   error    // if set, requests to this host fail with this error
 	asked   int
 }
 
-// newPair starts a host that has served for a long time, and a new one without files.
+// startPair starts an established host that has the given files, and a new host that has none.
 func newPair(t *testing.T, files ...string) (old, fresh *host) {
 	old = &host{file: filepath.Join(t.TempDir(), "expected.json"), files: files}
 	fresh = &host{file: filepath.Join(t.TempDir(), "expected.json"), partner: old}
@@ -46,6 +46,7 @@ func newPair(t *testing.T, files ...string) (old, fresh *host) {
 	return old, fresh
 }
 
+// start starts or restarts the host's Checker. The state file survives a restart.
 func (h *host) start(t *testing.T, isNew bool) {
 	if h.stop != nil {
 		h.stop()
@@ -89,6 +90,7 @@ func (h *host) Ask(_ context.Context, _ string, text []byte) (_ []byte, err erro
 	return w.Body.Bytes(), err
 }
 
+// expectMissingAfter advances the fake clock by wait, and checks that exactly the files in want are reported as missing.
 func (h *host) lacksAfter(t *testing.T, wait time.Duration, want ...string) {
 	t.Helper()
 	<-time.After(wait)
@@ -104,18 +106,20 @@ func TestANewHostLacksTheFilesOfItsGroupUntilItHasThem(t *testing.T) {
 		fresh.lacksAfter(t, time.Second, directives, plugin)
 		old.lacksAfter(t, 0)
 
+		// The list survives a restart, even while the partner is unreachable.
 		old.fail(errors.New("its daemon does not run"))
 		fresh.start(t, false)
 		fresh.lacksAfter(t, time.Minute, directives, plugin)
 
 		fresh.install(plugin)
 		fresh.lacksAfter(t, 0, directives)
+		// A file that is removed from the partner is no longer expected.
 		old.fail(nil)
 		old.install(plugin)
 		fresh.lacksAfter(t, time.Minute)
 
 		if _, err := os.Stat(fresh.file); err == nil {
-			t.Error("the file stays although nothing is expected")
+			t.Error("the state file still exists although no file is missing")
 		}
 		asked := old.asked
 		if fresh.lacksAfter(t, time.Hour); old.asked != asked {
@@ -138,6 +142,7 @@ func TestAHostThatRestartsBeforeItMeetsItsGroupStillAsks(t *testing.T) {
 	})
 }
 
+// Once the new host has had all files, adding or removing a file on just one host must not make it count as missing.
 func TestARollingChangeIsNoLack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, fresh := newPair(t, plugin)
@@ -153,6 +158,7 @@ func TestARollingChangeIsNoLack(t *testing.T) {
 	})
 }
 
+// A partner that is too old to list its files counts as having none, even after its upgrade.
 func TestNothingIsExpectedOfAnOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, fresh := newPair(t, plugin)

@@ -14,21 +14,26 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// member is another host. It has goroutines of its own, so that a slow one delays no other.
+// member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and
+// quotas.
+// Each member has its own push and pull goroutines, so that a slow host does not delay the others.
 type member struct {
 	name string
 	stop func()
-	// messages has room for those of a second, so that a host that stalls for a moment misses none.
+	// outbox buffers one second of messages, so that a host that stalls briefly misses none.
 	messages chan []byte
-	// These are signals of capacity 1: the member lacks records of this host; this host lacks records of the member; the member has spoken.
+	// These channels are wake-up signals with capacity 1:
+	//   - recordsMissed: the member has missed records of this host, and must be told so.
+	//   - pullNeeded: this host has missed records of the member, and must fetch them.
+	//   - reachable: the member has contacted this host, so a failed push can be retried immediately.
 	missed, behind, back chan struct{}
 
-	origin           string
-	heard            time.Time
+	origin           string    // the ID under which the member's proxy counts quotas
+	heard            time.Time // when the member last sent records
 	pushErr, pullErr error
 }
 
-// startMember assumes that each side lacks records of the other.
+// startMember starts the goroutines for a new member. Both hosts may have missed records, so both begin with a full pull.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
 	m := &member{
 		name: name, messages: make(chan []byte, time.Second/shortestRound),
@@ -42,6 +47,7 @@ func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, n
 	return m
 }
 
+// errorText returns the text of the current push or pull error, or "" if there is none.
 func (m *member) trouble() string {
 	for _, err := range []error{m.pushErr, m.pullErr} {
 		if err != nil {
@@ -51,7 +57,8 @@ func (m *member) trouble() string {
 	return ""
 }
 
-// push sends messages until ctx ends. After a failure it sends none until the member has been told that it has missed some.
+// push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push retries a Missed notice
+// with backoff, and resumes once the notice is delivered. The notice makes the member pull the current state.
 func (r *Replicator) push(ctx context.Context, m *member) {
 	var pause time.Duration
 	for {
@@ -64,18 +71,22 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 			case <-m.missed:
 				q.Head.Missed = true
 			}
-		} else if q.Head.Missed = true; !retry.SleepOrWake(ctx, pause, m.back) {
-			return
+		} else {
+			q.Head.Missed = true
+			if !retry.SleepOrWake(ctx, pause, m.back) {
+				return
+			}
 		}
 		for pause > 0 && len(m.messages) > 0 {
-			<-m.messages // its rates are stale
+			<-m.messages // discard: the rate limit usage in this message is stale by now
 		}
 		_, err := group.Ask[answer](ctx, r.cfg.Channel, m.name, q)
 		pause = r.note(m, &m.pushErr, err, pause, len(q.Body))
 	}
 }
 
-// pull reads all quotas and keys of the member whenever this host is behind, one page in each round.
+// pull fetches all quota counts and TLS ticket keys of the member whenever pullNeeded is signalled. It fetches one page per round,
+// which is the interval between two messages.
 func (r *Replicator) pull(ctx context.Context, m *member) {
 	var pause time.Duration
 	for cursor := ""; ; {
@@ -92,7 +103,7 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 		if err == nil {
 			cursor = next
 		} else if errors.Is(err, gossip.ErrOlderRelease) {
-			cursor, early = "", m.behind // it says so when it is upgraded
+			cursor, early = "", m.behind // after its upgrade, the member sends a Missed notice, which ends the backoff
 		}
 		if !retry.SleepOrWake(ctx, cmp.Or(pause, r.round()), early) {
 			return
@@ -100,7 +111,8 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 	}
 }
 
-// pullPage leaves out the counts that other members give themselves. Those of hosts that are gone come from everybody.
+// pullPage copies one page of the member's records to the local proxy. It skips the counts that originate from other reachable
+// members, because this host pulls them directly. The counts of departed hosts are therefore fetched from every member.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	q := question{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()
@@ -118,14 +130,15 @@ func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (ne
 	m.origin = a.Head.Origin
 	r.mu.Unlock()
 	if len(a.Body) > 0 {
-		if err := r.cfg.Proxy.PutRecords(ctx, a.Body, 2); err != nil {
+		if err := r.cfg.Proxy.PutRecords(ctx, a.Body, 2); err != nil { // 2 hosts share the counts: this host and the member
 			return "", fmt.Errorf("the proxy of this host does not take its counts: %w", err)
 		}
 	}
 	return a.Head.Next, nil
 }
 
-// note counts a message, keeps its error, and returns the pause before the next one.
+// recordResult updates the statistics after a request, and stores err in *lastErr. It returns the next backoff, which is 0 after a
+// success.
 func (r *Replicator) note(m *member, last *error, err error, pause time.Duration, bytes int) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,23 +9,31 @@ import (
 	"time"
 )
 
-// kind and record are those of lua/headgate/group/records.lua.
+// recordKind is the type of a record. Records are the updates that the proxies of a group exchange.
+// The kinds and the binary format must match lua/headgate/group/records.lua.
 type kind byte
 
 const (
-	start kind = iota
-	rate
-	quota
-	ticketKey
-	login
-	binding
+	start     kind = iota // the local proxy has started with empty state; not sent to other hosts
+	rate                  // usage of a rate limit bucket
+	quota                 // one host's count for a quota
+	ticketKey             // a key for TLS session tickets
+	login                 // the state of a login session
+	binding               // the pod to which session affinity binds a client
 	kinds
 
+	// The header is little-endian: kind (1 byte), key length (1), text length (2), a (4) and b (4). The key and the text follow it.
 	headBytes = 12
-	// maxPending bounds the records of one kind that wait for room in a message, at about 4 MiB.
+	// maxPending limits the queue of each kind to this many records, or about 4 MiB.
 	maxPending = 20_000
 )
 
+// record is one update. The meaning of its fields depends on the kind:
+//
+//	kind    text                 a                          b
+//	rate    owning namespace     usage, in microseconds     depth of the bucket, in milliseconds
+//	quota   name of quota file   count                      end of the period, in Unix seconds
+//	others  value                TTL, in seconds            unused
 type record struct {
 	kind      kind
 	key, text string
@@ -40,7 +48,7 @@ func (r *record) appendTo(b []byte) []byte {
 	return append(append(b, r.key...), r.text...)
 }
 
-// parse ends at a record that is cut off.
+// parseRecords decodes a sequence of records. It stops at a truncated record.
 func parse(b []byte) (records []record) {
 	for len(b) >= headBytes {
 		text := headBytes + int(b[1])
@@ -56,28 +64,31 @@ func parse(b []byte) (records []record) {
 	return records
 }
 
-// waiting is the sum of the records of one key.
+// queuedRecord is the result of merging all unsent records with the same kind and key.
 type waiting struct {
 	record
 	since time.Time
-	// urgency grows with each record, and with each message that had no room for it.
+	// urgency determines the sending order. For a rate, it is proportional to the used fraction of the bucket.
+	// For other kinds, it grows with each merged record, and with each message that had no room for the record.
 	urgency float64
 }
 
-// pending holds what is not sent yet, by kind and key.
+// sendQueue holds the unsent records, by kind and key.
 type pending [kinds]map[string]*waiting
 
-// add reports false if there is no room for the record.
+// add queues a record, or returns false if the queue is full. If the key is already queued, rates are summed, the higher quota count
+// wins, and other kinds are replaced.
 func (p *pending) add(r record, now time.Time) bool {
 	if r.kind >= kinds {
-		return true // of a newer proxy
+		return true // ignore an unknown kind, which comes from a newer proxy
 	}
 	w := p[r.kind][r.key]
 	switch {
 	case w == nil && len(p[r.kind]) >= maxPending:
 		return false
 	case w == nil:
-		if w = (&waiting{since: now}); p[r.kind] == nil {
+		w = &waiting{since: now}
+		if p[r.kind] == nil {
 			p[r.kind] = map[string]*waiting{}
 		}
 		p[r.kind][r.key] = w
@@ -89,7 +100,7 @@ func (p *pending) add(r record, now time.Time) bool {
 	w.record = r
 	w.urgency = w.urgency + 1
 	if r.kind == rate {
-		w.urgency = float64(r.a) / float64(max(1, r.b)) // the share of the bucket
+		w.urgency = float64(r.a) / float64(max(1, r.b))
 	}
 	return true
 }
@@ -98,8 +109,10 @@ func (p *pending) empty() bool {
 	return !slices.ContainsFunc(p[:], func(m map[string]*waiting) bool { return len(m) > 0 })
 }
 
-// next removes the most urgent records, and returns them in at most so many bytes. Each kind may use an equal part of the room that is left.
-// Rates that have found no room for as long as their bucket is deep are dropped.
+// takeMessage removes the most urgent records from the queue, and encodes them in at most maxBytes. Each kind in turn may use an equal
+// share of the remaining space.
+//
+// It first drops the rate records that have waited longer than the depth of their bucket, because that usage has already expired.
 func (p *pending) next(room int, now time.Time) (message []byte, dropped int) {
 	dropped = len(p[rate])
 	maps.DeleteFunc(p[rate], func(_ string, w *waiting) bool { return now.Sub(w.since) > time.Duration(w.b)*time.Millisecond })
@@ -114,7 +127,7 @@ func (p *pending) next(room int, now time.Time) (message []byte, dropped int) {
 		for _, w := range list {
 			r := w.record
 			if k == quota && r.text == file {
-				r.text = ""
+				r.text = "" // an empty name means the same quota file as in the previous record
 			}
 			if len(message) < share && len(message)+r.size() <= room {
 				message = r.appendTo(message)
@@ -125,7 +138,7 @@ func (p *pending) next(room int, now time.Time) (message []byte, dropped int) {
 			}
 		}
 		if len(p[k]) == 0 {
-			p[k] = nil // a map never shrinks
+			p[k] = nil // free the memory, because a Go map never shrinks
 		}
 	}
 	return message, dropped

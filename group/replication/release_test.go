@@ -10,6 +10,8 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// Hosts of different releases replicate to each other during an upgrade. Messages recorded from release 0.4 must therefore decode, and
+// their records must encode back to the same bytes. A message is a line of JSON, followed by binary records.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/records.txt"
 	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, file)
@@ -30,6 +32,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 }
 
+// The sample has a TLS session ticket key and a session affinity binding of a client to a pod. In both, the field a is the TTL in seconds.
 func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
 	const keyName = "0123456789abcdef"
 	want := []record{

@@ -1,6 +1,8 @@
-// Package replication carries records from the proxy of this host to those of the others: what clients have used of rates and quotas, the
-// keys of session tickets, logins, and the pods that clients are bound to. A message is never repeated. A host that has missed one is told so,
-// and reads the quotas and keys again, which are safe to get twice. daemon runs it.
+// Package replication copies records from this host's proxy to the proxies of the other hosts in its group. Records carry the usage of
+// rate limits and quotas, TLS session ticket keys, logins, and the pods that clients are bound to. The package runs in the daemon.
+//
+// A message is never resent. A host that has missed a message gets a notice instead. It then pulls all quota counts and ticket keys,
+// which are safe to apply twice.
 package replication
 
 import (
@@ -17,57 +19,62 @@ import (
 )
 
 const (
-	// The proxy is asked every idleInterval, or once a round while it has records or may have limits of the group.
+	// idleInterval is how often an idle proxy is polled for records. The proxy is polled once per round instead if it recently had
+	// records, or if group-wide limits may be configured.
 	idleInterval = 2 * time.Second
-	// A round grows with the group, so that a host sends and gets at most 33 messages a second.
+	// A round is the time between two messages to the same host. It grows with the size of the group, so that a host sends and receives
+	// at most 33 messages a second.
 	shortestRound, roundPerHost = 200 * time.Millisecond, 30 * time.Millisecond
-	// activeFor is how long a host counts as busy after its last record.
+	// activeFor is how long a host counts as active after its last record.
 	activeFor       = 2 * time.Second
 	membersInterval = 5 * time.Second
 )
 
-// Proxy is that of this host; *luapush.Client is one.
+// Proxy gives access to the records of the local nginx. *luapush.Client implements it.
 type Proxy interface {
+	// TakeRecords removes and returns the records that are queued for other hosts.
 	TakeRecords(ctx context.Context) (records []byte, dropped uint64, err error)
+	// PutRecords applies another host's records. hosts is the number of hosts that currently share their counts.
 	PutRecords(ctx context.Context, records []byte, hosts int) error
+	// ListRecords returns one page of quota counts and ticket keys. See request and response for the parameters.
 	ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error)
 }
 
-// Config connects a Replicator.
+// Config holds the name of the local host and the dependencies of a Replicator.
 type Config struct {
 	Host    string
 	Channel group.Channel
 	Proxy   Proxy
-	// InGroup reports whether other hosts are configured, and MayCount whether a limit may count for the group.
+	// InGroup reports whether other hosts are configured. MayHaveGroupLimits reports whether any limit may be counted across hosts.
 	InGroup, MayCount func() bool
 	Log               *slog.Logger
 }
 
-// Statistics count since the start.
+// Statistics holds the counters since the Replicator started, and its current errors.
 type Statistics struct {
 	SentMessages   uint64 `json:"sentMessages"`
 	SentBytes      uint64 `json:"sentBytes"`
 	FailedMessages uint64 `json:"failedMessages"`
-	// DroppedRecords found no room in the proxy's queue or in a message.
+	// DroppedRecords counts the records that were lost because a queue or the messages were full.
 	DroppedRecords uint64 `json:"droppedRecords"`
-	// Behind says, by host, why this one lacks counts of that member, or that member lacks those of this one.
+	// Behind maps a host name to the error that prevents replication to or from that host.
 	Behind map[string]string `json:"behind,omitempty"`
 }
 
-// Replicator is the part of one host. Its methods may be called from any goroutine.
+// Replicator sends and receives records for the local host. It is safe for concurrent use.
 type Replicator struct {
 	cfg Config
 
-	mu     sync.Mutex // guards the rest, and the fields of each member
-	others map[string]*member
-	listed time.Time // when others was last compared with the members
+	mu     sync.Mutex         // guards the rest, and the fields of each member
+	others map[string]*member // the other hosts, by name
+	listed time.Time
 	counts Statistics
 }
 
-// New starts nothing.
+// New returns a Replicator, which sends nothing until Run is called.
 func New(c Config) *Replicator { return &Replicator{cfg: c, others: map[string]*member{}} }
 
-// Statistics returns the current ones.
+// Statistics returns a copy of the current statistics.
 func (r *Replicator) Statistics() Statistics {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,12 +104,13 @@ func (r *Replicator) Run(ctx context.Context) error {
 			return nil
 		case <-tick.After(interval):
 		}
-		if r.followMembers(ctx, &running); !r.cfg.InGroup() {
+		r.followMembers(ctx, &running)
+		if !r.cfg.InGroup() {
 			continue
 		}
 		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
 			list := parse(records)
-			if time.Since(taken) > 2*idleInterval { // nobody knows how long they have waited
+			if time.Since(taken) > 2*idleInterval { // after a gap in polling, the rate records may be stale
 				list = slices.DeleteFunc(list, func(r record) bool { return r.kind == rate })
 			}
 			taken = time.Now()
@@ -121,7 +129,8 @@ func (r *Replicator) round() time.Duration {
 	return max(shortestRound, time.Duration(len(r.others))*roundPerHost)
 }
 
-// followMembers runs a member for each other host. Without the VIP process, those that are known stay.
+// refreshMembers starts replication for hosts that have joined, and stops it for hosts that have left.
+// The member list comes from the VIP process. While that process is unavailable, the known members are kept.
 func (r *Replicator) followMembers(ctx context.Context, running *sync.WaitGroup) {
 	r.mu.Lock()
 	due := time.Since(r.listed) >= membersInterval || len(r.others) == 0
@@ -150,6 +159,8 @@ func (r *Replicator) followMembers(ctx context.Context, running *sync.WaitGroup)
 	}
 }
 
+// enqueue queues the records of the local proxy for sending. dropped is the loss that the proxy itself reports.
+// If the proxy has restarted, this host pulls from all members. If quota counts may have been lost, all members are told to pull.
 func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
 	now := time.Now()
 	started := false
@@ -175,6 +186,7 @@ func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
 	}
 }
 
+// broadcast queues the message for every member. A member whose outbox is full gets a Missed notice instead.
 func (r *Replicator) broadcast(message []byte, dropped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,22 +200,23 @@ func (r *Replicator) broadcast(message []byte, dropped int) {
 	}
 }
 
-// question brings records, or asks for a page of them.
+// request is the header of a message to another host. The message either delivers records in its body, or sets List to fetch a page.
 type question struct {
 	From string `json:"from"`
-	// Missed says that not all records of the sender have arrived.
+	// Missed tells the receiver that it has missed records of the sender, and should pull.
 	Missed bool     `json:"missed,omitempty"`
 	List   bool     `json:"list,omitempty"`
-	Cursor string   `json:"cursor,omitempty"`
-	Skip   []string `json:"skip,omitempty"`
+	Cursor string   `json:"cursor,omitempty"` // Next of the previous page, or empty for the first page
+	Skip   []string `json:"skip,omitempty"`   // the origins whose counts the page should omit
 }
 
+// response is the header of a page of records.
 type answer struct {
-	Origin string `json:"origin,omitempty"`
-	Next   string `json:"next,omitempty"`
+	Origin string `json:"origin,omitempty"` // the ID under which the responding proxy counts quotas
+	Next   string `json:"next,omitempty"`   // the cursor of the next page, or empty on the last page
 }
 
-// Handler answers the other hosts.
+// Handler serves the requests of the other hosts.
 func (r *Replicator) Handler() http.Handler {
 	return group.Handler(func(ctx context.Context, q group.Message[question]) (a group.Message[answer]) {
 		if !q.Head.List {
@@ -218,12 +231,14 @@ func (r *Replicator) Handler() http.Handler {
 	})
 }
 
+// receive passes another host's records to the local proxy. If that fails, or if the sender reports missed records, it schedules a pull.
 func (r *Replicator) receive(ctx context.Context, q question, records []byte) {
 	r.mu.Lock()
 	from := r.others[q.From]
-	busy := 1
+	busy := 1 // this host
 	if from == nil {
-		from, r.listed = new(member), time.Time{} // once it is known, all that it has is read
+		// The sender is not known yet. Use a placeholder and force a refresh of the members, which starts a full pull from the sender.
+		from, r.listed = new(member), time.Time{}
 	}
 	if len(records) > 0 {
 		from.heard = time.Now()
@@ -237,7 +252,8 @@ func (r *Replicator) receive(ctx context.Context, q question, records []byte) {
 	if q.Missed {
 		wakeup.Send(from.back)
 	}
-	if len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, busy)) != nil || q.Missed {
+	putFailed := len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, busy)) != nil
+	if putFailed || q.Missed {
 		wakeup.Send(from.behind)
 	}
 }

@@ -19,24 +19,26 @@ import (
 	"headgate/group/gossip"
 )
 
-// network connects hosts. Those in faults fail with that error.
+// network is a simulated group of hosts named "0", "1" and so on, which replicate their usage of rate limits and quotas.
 type network struct {
 	mu       sync.Mutex
 	hosts    map[string]*host
-	faults   map[string]error
+	faults   map[string]error // by host name: the error of every message to or from that host
 	messages int
 }
 
-// host is also its own proxy, which adds up rates and keeps the highest count of each quota.
+// host is a Replicator together with fakes of its group.Channel and its Proxy.
+// The fake proxy sums the rate records that it receives, and keeps the highest count of each quota.
 type host struct {
 	*Replicator
 	net    *network
 	name   string
-	queue  []byte
+	queue  []byte // encoded records that the Replicator has not taken yet
 	own    map[string]uint32
-	counts map[string]uint32
+	counts map[string]uint32 // the counts from other hosts, by key
 }
 
+// newNetwork starts size hosts, and waits until their initial exchange is over.
 func newNetwork(t *testing.T, size int) *network {
 	n := &network{hosts: map[string]*host{}, faults: map[string]error{}}
 	for i := range size {
@@ -52,7 +54,7 @@ func newNetwork(t *testing.T, size int) *network {
 	return n
 }
 
-// pass returns the number of messages in that time.
+// advance moves the fake clock forward by d, and returns the number of messages sent in that time.
 func (n *network) pass(d time.Duration) (messages int) {
 	n.with(func() { n.messages = 0 })
 	<-time.After(d)
@@ -72,7 +74,10 @@ func (h *host) Members(context.Context) ([]string, error) {
 }
 
 func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err error) {
-	h.net.with(func() { h.net.messages, err = h.net.messages+1, errors.Join(h.net.faults[to], h.net.faults[h.name]) })
+	h.net.with(func() {
+		h.net.messages++
+		err = errors.Join(h.net.faults[to], h.net.faults[h.name])
+	})
 	if len(text) > gossip.MaxQueryBytes {
 		panic("the message is too long")
 	}
@@ -84,10 +89,12 @@ func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err err
 	return w.Body.Bytes(), nil
 }
 
-func (h *host) count(k kind, key string, a uint32) {
+// recordUsage queues a record, as the proxy does when a client uses a limit. A rate record stays valid for 60 seconds.
+func (h *host) count(k kind, key string, amount uint32) {
 	h.net.with(func() {
-		if h.queue = (&record{k, key, "", a, 60_000}).appendTo(h.queue); k == quota {
-			h.own[key] = a
+		h.queue = (&record{kind: k, key: key, a: amount, b: 60_000}).appendTo(h.queue)
+		if k == quota {
+			h.own[key] = amount
 		}
 	})
 }
@@ -122,6 +129,8 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 	return records, h.name, next, nil
 }
 
+// Each of 16 hosts counts 50 requests over 5 seconds. Every host must learn of all requests of the other 15, while it sends only about
+// 33 messages a second. An idle group must send nothing.
 func TestSixteenHostsSendLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 16)
@@ -147,17 +156,19 @@ func TestSixteenHostsSendLittle(t *testing.T) {
 	})
 }
 
-// Until then, each host lets a client use the whole burst.
+// The first count must arrive within one sending interval (a round), because until then a client can use its whole burst on every host.
 func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
 		n.hosts["0"].count(rate, "client", 1)
 		if n.pass(shortestRound); n.hosts["1"].knows("client") != 1 {
-			t.Error("it has not arrived")
+			t.Error("the count has not reached the other host")
 		}
 	})
 }
 
+// Host c is cut off while a counts usage. When c reconnects, it must catch up on the quota, but not on the stale rate.
+// Host b must not count anything twice, and the group must become idle again.
 func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 3)
@@ -177,6 +188,7 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 	})
 }
 
+// A host whose release does not support replication gets at most two messages in two minutes.
 func TestAnOlderHostIsLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
@@ -187,11 +199,13 @@ func TestAnOlderHostIsLeftAlone(t *testing.T) {
 			messages += n.pass(time.Second)
 		}
 		if messages > 2 {
-			t.Errorf("it got %d messages", messages)
+			t.Errorf("the older host got %d messages", messages)
 		}
 	})
 }
 
+// Host a has far more records than fit into a message, and 1000 more quotas than fit into its queue.
+// The heaviest client must be sent first. The dropped quotas must still arrive, because b pulls them.
 func TestManyKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)

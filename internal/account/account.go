@@ -1,6 +1,8 @@
-// Package account runs parts of a command with the rights of another user. Root types most commands, but nginx and the folders of daemon and
-// proxy belong to unprivileged users. Whoever compromises one of those must not become root by what they leave there. So root reads those
-// files, and runs nginx, as their owner.
+// Package account runs parts of a command with the permissions of another user.
+//
+// Most headgate commands are run by root, but nginx and the folders of the daemon and the proxy belong to unprivileged users. An
+// attacker who controls such a user must not gain root by planting a file or a symlink. Root therefore reads these files, and runs
+// nginx, as their owner.
 package account
 
 import (
@@ -20,25 +22,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The users that the packaged units run the daemon and nginx as, and their groups.
+// The packaged systemd units run the daemon and nginx as these users. Each user has a group of the same name.
 const (
 	Daemon = "headgate"
 	Proxy  = "headgate-proxy"
 )
 
-// Account is a user of this host, by the numbers that the kernel knows.
+// Account is a Unix user with its numeric IDs.
 type Account struct {
 	Name     string
 	UID, GID int
 	Groups   []uint32 // its supplementary groups
 }
 
-// Find looks a user up in the files below root; "" is this host. ok is false where there is none of the name.
+// Find looks up a user in etc/passwd and etc/group under the directory root, where "" means "/". ok is false if there is no such user.
 func Find(root, name string) (a Account, ok bool) {
 	return find(root, func(user string, _ int) bool { return user == name })
 }
 
-// Owner returns the owner of the first folder that does not belong to root. ok is false if all do, or do not exist yet.
+// Owner returns the owner of the first folder that does not belong to root. ok is false if every folder is root's or is missing.
 func Owner(folders ...string) (a Account, ok bool) {
 	for _, folder := range folders {
 		var stat unix.Stat_t
@@ -54,7 +56,7 @@ func Owner(folders ...string) (a Account, ok bool) {
 }
 
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
-	const name, number, gid, members = 0, 2, 3, 3 // of passwd(5) and group(5)
+	const name, number, gid, members = 0, 2, 3, 3 // column indexes in passwd(5) and group(5)
 	for _, f := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
 		uid, uidErr := strconv.Atoi(f[number])
 		group, groupErr := strconv.Atoi(f[gid])
@@ -78,7 +80,7 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 // readColonFile parses a file like /etc/passwd. It skips lines with fewer than four fields.
 func readColonFile(name string) [][]string {
 	const least = 4
-	text, err := os.ReadFile(name) //nolint:gosec // one of two files of the system
+	text, err := os.ReadFile(name) //nolint:gosec // only the passwd and group files are read
 	if err != nil {
 		return nil
 	}
@@ -91,18 +93,18 @@ func readColonFile(name string) [][]string {
 	return all
 }
 
-// Credential is for starting a process as the account.
+// Credential returns the credentials for starting a process as the account.
 func (a Account) Credential() *syscall.Credential {
-	return &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.Groups} //nolint:gosec // numbers of the kernel
+	return &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.Groups} //nolint:gosec // user and group IDs fit in 32 bits
 }
 
-// Look runs f with the account's rights to files, and with none of root's (capabilities(7), "Effect of user ID changes on
-// capabilities"). Only root may. f must not start goroutines that touch files.
+// WithFileAccess runs f with the account's file permissions instead of root's (see "Effect of user ID changes on capabilities" in
+// capabilities(7)). Only root may call it. The change applies to one thread, so f must not access files from other goroutines.
 func (a Account) Look(f func() error) error {
 	answer := make(chan error)
 	go func() {
-		// Never unlocked, so that the thread with the changed user ends with this goroutine. The standard library's functions would change the
-		// whole process.
+		// The thread is never unlocked, so Go discards it when this goroutine ends, and no other code runs with the changed user.
+		// Functions such as syscall.Setuid are unsuitable, because they change all threads.
 		runtime.LockOSThread()
 		err := a.takeGroups()
 		if err == nil {
@@ -118,8 +120,8 @@ func (a Account) Look(f func() error) error {
 	return <-answer
 }
 
-// AsOwner runs read with the rights of the folders' owner (see Owner), if this process is root and the owner is not. A link that the owner
-// left there must not lead to what only root may read.
+// AsOwner runs read with the file permissions of the folders' owner (see Owner), if this process is root and the owner is not.
+// This keeps a symlink that the owner has planted from exposing a file that only root may read.
 func AsOwner(read func() error, folders ...string) error {
 	if os.Geteuid() != 0 {
 		return read()
@@ -140,7 +142,7 @@ func (a Account) ReadFile(path string) (text []byte, err error) {
 	return text, err
 }
 
-// ReadOwned reads a regular file as the owner of its folder may, where this process is root.
+// ReadAsFolderOwner reads a regular file. If this process is root, it uses the permissions of the owner of the file's folder.
 func ReadOwned(path string) (text []byte, err error) {
 	err = AsOwner(func() error {
 		text, err = readRegular(path)
@@ -150,11 +152,11 @@ func ReadOwned(path string) (text []byte, err error) {
 }
 
 func readRegular(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the caller's
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the caller chooses the path
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }() // nothing was written, so the error does not matter
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -165,12 +167,13 @@ func readRegular(path string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// Share makes the files that this process writes readable for the account's group, until end is called. Only root may call it.
+// ShareNewFiles makes the files that this process creates readable for the account's group, until restore is called.
+// It changes the effective group and the umask of the process. Only root may call it.
 func (a Account) Share() (end func(), err error) {
 	group := os.Getegid()
 	mask := syscall.Umask(umask)
 	end = func() {
-		_ = syscall.Setregid(-1, group) // it was allowed a moment ago
+		_ = syscall.Setregid(-1, group) // root may always switch back
 		syscall.Umask(mask)
 	}
 	if err := syscall.Setregid(-1, a.GID); err != nil {
@@ -180,13 +183,14 @@ func (a Account) Share() (end func(), err error) {
 	return end, nil
 }
 
-// takeGroups gives this thread the account's groups.
+// setThreadGroups sets the supplementary groups of the current thread. It uses a raw system call to leave the other threads unchanged.
 func (a Account) takeGroups() error {
 	var first *uint32
 	if len(a.Groups) > 0 {
 		first = &a.Groups[0]
 	}
-	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(a.Groups)), uintptr(unsafe.Pointer(first)), 0); errno != 0 { //nolint:gosec // see Look
+	//nolint:gosec // the system call needs a pointer to the group IDs
+	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(a.Groups)), uintptr(unsafe.Pointer(first)), 0); errno != 0 {
 		return fmt.Errorf("take the groups of %s: %w", a.Name, errno)
 	}
 	return nil

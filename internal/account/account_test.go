@@ -16,7 +16,7 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// again tells the test binary that it was started by Again; its value is the exit code.
+// reexecVariable is set in the environment when Reexec starts the test binary. The binary then prints its credentials instead of testing.
 const again = "HEADGATE_TEST_AGAIN"
 
 func TestMain(m *testing.M) {
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// tellRights prints what the kernel says of this process.
+// printCredentials prints the IDs and capabilities of this process. It returns the arbitrary exit code 7, which the test expects.
 func tellRights() int {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -43,14 +43,14 @@ func tellRights() int {
 	return 7
 }
 
-// somebody has numbers that nobody has.
+// testAccount returns an account whose IDs belong to no real user.
 func somebody() Account {
 	return Account{Name: "somebody", UID: 4711, GID: 4712, Groups: []uint32{4714}}
 }
 
 func asRoot(t *testing.T) {
 	t.Helper()
-	needs.OrSkip(t, needs.Root()) // only root may become somebody else
+	needs.OrSkip(t, needs.Root()) // only root may switch users
 }
 
 func TestAgainHasTheRightsOfTheAccountAlone(t *testing.T) {
@@ -61,6 +61,7 @@ func TestAgainHasTheRightsOfTheAccountAlone(t *testing.T) {
 	if err != nil || code != 7 {
 		t.Fatalf("exit code %d, %v", code, err)
 	}
+	// 0x400 is the bit of CAP_NET_BIND_SERVICE.
 	const want = `Uid: 4711 4711 4711 4711
 Gid: 4712 4712 4712 4712
 Groups: 4714
@@ -79,27 +80,27 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 	asRoot(t)
 	dir := t.TempDir()
 	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // the account passes through
+		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // the account must be able to traverse the folder
 			t.Fatal(err)
 		}
 	}
 	secret, link, pipe, own := filepath.Join(dir, "secret"), filepath.Join(dir, "link"), filepath.Join(dir, "pipe"), filepath.Join(dir, "own")
 	err := errors.Join(os.WriteFile(secret, []byte("root's"), 0o600), os.Symlink(secret, link), unix.Mkfifo(pipe, 0o600), os.Chown(pipe, 4711, 4712),
-		os.WriteFile(own, []byte("his"), 0o600), os.Chown(own, 4711, 4712))
+		os.WriteFile(own, []byte("content"), 0o600), os.Chown(own, 4711, 4712))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err := somebody().ReadFile(own); err != nil || string(text) != "his" {
-		t.Errorf("his own: %q, %v", text, err)
+	if text, err := somebody().ReadFile(own); err != nil || string(text) != "content" {
+		t.Errorf("the account's own file: %q, %v", text, err)
 	}
 	if text, err := somebody().ReadFile(link); !errors.Is(err, fs.ErrPermission) {
-		t.Errorf("a link to what only root may read: %q, %v", text, err)
+		t.Errorf("a link to a file that only root may read: %q, %v", text, err)
 	}
 	if _, err := somebody().ReadFile(pipe); err == nil || !strings.Contains(err.Error(), "not a regular file") {
 		t.Errorf("a pipe: %v", err)
 	}
 	if _, err := os.ReadFile(secret); err != nil {
-		t.Errorf("afterwards root cannot read his own: %v", err)
+		t.Errorf("afterwards root cannot read its own file: %v", err)
 	}
 }
 
@@ -130,6 +131,6 @@ func TestFind(t *testing.T) {
 		t.Errorf("got %v, %v, want %s", a, ok, want)
 	}
 	if _, ok := Find(root, "ann"); ok {
-		t.Error("found a user who is not there")
+		t.Error("found a user who is not in the passwd file")
 	}
 }

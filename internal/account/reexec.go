@@ -15,20 +15,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// program is the running binary, even if its path was replaced or is closed to the account.
+// selfExecutable refers to the running binary, even if its file was replaced or the account cannot access its folder.
 const program = "/proc/self/exe"
 
-// umask of the packaged units: the daemon writes what nginx, another user, reads.
+// umask matches the packaged systemd units. It lets nginx, which runs as another user, read the files that the daemon writes.
 const umask = 0o022
 
-// outputTimeout is how long to wait for the end of a process's output after it has ended. An nginx that it started may hold the pipe open.
+// outputTimeout limits the wait for remaining output after the child has exited. An nginx that the child started may hold the pipe open.
 const outputTimeout = 200 * time.Millisecond
 
-// Reexec runs this process's command line again as the account, with exactly these capabilities (CAP_…), and returns its exit code. The child
-// gets neither our terminal nor its session, because it could inject input there. SIGHUP is passed on, and the end of ctx becomes SIGTERM.
+// Reexec runs this process's command line again in a child process, as the account and with exactly the given capabilities (CAP_…). It
+// returns the child's exit code.
+//
+// The child gets a new session and no terminal, so that it cannot inject input into root's terminal. Reexec forwards SIGHUP, and sends
+// SIGTERM when ctx ends.
 func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.Writer) (code int, err error) {
 	syscall.Umask(umask)
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // a cancellation would kill it
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // cancellation would send SIGKILL
 	cmd.Args = os.Args
 	cmd.Stdout = lossyWriter{out}
 	cmd.Stderr = lossyWriter{errOut}
@@ -49,10 +52,10 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 		for {
 			select {
 			case <-done:
-				done = nil
-				_ = cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+				done = nil                              // send the signal only once
+				_ = cmd.Process.Signal(syscall.SIGTERM) // the child may already have exited
 			case <-hangups:
-				_ = cmd.Process.Signal(syscall.SIGHUP) // likewise
+				_ = cmd.Process.Signal(syscall.SIGHUP) // the child may already have exited
 			case err := <-ended:
 				return err
 			}
@@ -86,20 +89,20 @@ func HasTerminal() bool {
 	return true
 }
 
-// lossyWriter ignores write errors, because a closed output would end the child.
+// lossyWriter ignores write errors. Otherwise a closed output would break the child's pipe and terminate the child.
 type lossyWriter struct{ io.Writer }
 
 func (c lossyWriter) Write(p []byte) (int, error) {
-	_, _ = c.Writer.Write(p) // see above
+	_, _ = c.Writer.Write(p)
 	return len(p), nil
 }
 
-// permanently runs f on a thread that has permanently become the account, with these capabilities. Processes that f starts inherit that, and
-// cannot regain rights even through a set-user-ID program.
+// withDroppedPrivileges runs f on a thread that has irreversibly switched to the account and the given capabilities.
+// Processes that f starts inherit these credentials, and cannot regain privileges even through a set-user-ID program.
 func (a Account) permanently(capabilities []int, f func() error) error {
 	answer := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked, see Look
+		runtime.LockOSThread() // never unlocked, so Go discards the thread when this goroutine ends
 		err := a.become(capabilities)
 		if err != nil {
 			err = fmt.Errorf("become %s: %w", a.Name, err)
@@ -111,9 +114,10 @@ func (a Account) permanently(capabilities []int, f func() error) error {
 	return <-answer
 }
 
-// become changes this thread (credentials(7), capabilities(7)).
+// dropThreadPrivileges switches the current thread to the account, and keeps only the given capabilities.
+// See credentials(7) and capabilities(7).
 func (a Account) become(capabilities []int) error {
-	var set [2]unix.CapUserData
+	var set [2]unix.CapUserData // the kernel splits the 64 capability bits into two 32-bit words
 	for _, c := range capabilities {
 		bit := uint32(1) << (c % 32)
 		set[c/32].Effective |= bit
@@ -124,7 +128,8 @@ func (a Account) become(capabilities []int) error {
 		if set[c/32].Permitted&(1<<(c%32)) != 0 {
 			continue
 		}
-		if err := unix.Prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0, 0, 0); err != nil && !errors.Is(err, unix.EINVAL) { // a kernel that does not know it
+		// Remove every other capability from the bounding set. EINVAL means that the kernel does not know this capability.
+		if err := unix.Prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0, 0, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 			return fmt.Errorf("drop capability %d: %w", c, err)
 		}
 	}
@@ -133,7 +138,7 @@ func (a Account) become(capabilities []int) error {
 	); err != nil {
 		return err
 	}
-	// Not those of the packages syscall and unix, which change all threads.
+	// Use raw system calls, because the wrappers in the packages syscall and unix change all threads.
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETRESGID, uintptr(a.GID), uintptr(a.GID), uintptr(a.GID)); errno != 0 {
 		return fmt.Errorf("setresgid: %w", errno)
 	}
@@ -143,6 +148,7 @@ func (a Account) become(capabilities []int) error {
 	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &set[0]); err != nil {
 		return fmt.Errorf("capset: %w", err)
 	}
+	// Ambient capabilities survive the exec of an unprivileged program.
 	for _, c := range capabilities {
 		if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, uintptr(c), 0, 0); err != nil {
 			return fmt.Errorf("keep capability %d: %w", c, err)

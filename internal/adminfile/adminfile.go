@@ -1,5 +1,8 @@
-// Package adminfile reads the files with which an administrator extends the proxy: plugins and nginx directives. Both can reach every
-// TLS key, so only root may have written them, or the user who runs headgate by hand. Errors leave it to the caller to name the path.
+// Package adminfile reads the files with which an administrator extends the proxy: plugins and nginx directives.
+// Code in these files can read every TLS key. A file is therefore accepted only if it belongs to root or to the current user, and no
+// other user can write to it.
+//
+// Errors do not contain the path; the caller adds it.
 package adminfile
 
 import (
@@ -12,8 +15,9 @@ import (
 	"syscall"
 )
 
-// List returns the sorted names in a folder that have a suffix. It leaves out hidden files, such as those of editors. A missing folder
-// is empty.
+// List returns the sorted names of the entries in folder that end in suffix. It skips hidden files, such as the temporary files of
+// editors.
+// A missing folder counts as empty.
 func List(folder, suffix string) ([]string, error) {
 	entries, err := os.ReadDir(folder)
 	if err == nil {
@@ -33,9 +37,10 @@ func List(folder, suffix string) ([]string, error) {
 	return names, nil
 }
 
-// Read returns the start of a file, up to a number of bytes.
+// Read returns at most the first limit bytes of a regular file.
 func Read(path string, limit int64) ([]byte, error) {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator's folder; a FIFO would wait for a writer
+	// Without O_NONBLOCK, opening a FIFO would wait for a writer.
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator chooses the path
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -51,6 +56,7 @@ func Read(path string, limit int64) ([]byte, error) {
 	return text, explain(err)
 }
 
+// checkOwner takes the results of a Stat call. It fails if anyone but root or the current user can modify the file.
 func checkOwner(info fs.FileInfo, err error) error {
 	if err != nil {
 		return err
@@ -62,6 +68,7 @@ func checkOwner(info fs.FileInfo, err error) error {
 	return nil
 }
 
+// userFacingError adds advice to a permission error, and removes the path from other errors.
 func explain(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return errors.New("permission denied; let the group headgate read it")

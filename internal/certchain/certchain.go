@@ -8,7 +8,7 @@ import (
 )
 
 // Verify checks a chain in the order of tls.ConnectionState.PeerCertificates: the leaf certificate, followed by its intermediates.
-// Those replace options.Intermediates. An empty chain is an error.
+// The chain's intermediates replace options.Intermediates. An empty chain is an error.
 func Verify(chain []*x509.Certificate, options x509.VerifyOptions) error {
 	if len(chain) == 0 {
 		return errors.New("the peer sent no certificate")

@@ -1,8 +1,10 @@
-// Package fdstore leaves open descriptors with systemd for the next process of the same unit (FDSTORE in sd_notify(3)). systemd keeps
-// them across a restart and closes them at a stop, so a process need not know why it ends.
+// Package fdstore hands open file descriptors to systemd, which passes them to the next process of the same unit (FDSTORE in
+// sd_notify(3)). systemd keeps them across a restart and closes them when the unit stops, so an exiting process need not know which of
+// the two is happening.
 //
-// systemd names each stored descriptor in the environment of the next process, which limits them to some thousands. So it gets only a few
-// Unix sockets, the carriers, in which the descriptors wait as unread messages.
+// systemd lists every stored descriptor in the environment of the next process, which limits the store to a few thousand. To store
+// more, this package sends the descriptors into Unix sockets, where they wait as unread SCM_RIGHTS messages. systemd stores only these
+// few sockets, which are called carriers.
 package fdstore
 
 import (
@@ -20,7 +22,7 @@ import (
 const (
 	socketVariable = "NOTIFY_SOCKET"
 	name           = "carrier"
-	// perMessage is SCM_MAX_FD. The text of a message has the key of each descriptor, in keyBytes.
+	// fdsPerMessage is the kernel's limit SCM_MAX_FD. The payload of a message lists the keys of its descriptors, with keyBytes for each key.
 	perMessage = 253
 	keyBytes   = 4
 )
@@ -28,7 +30,8 @@ const (
 // Available reports whether systemd runs this process.
 func Available() bool { return os.Getenv(socketVariable) != "" }
 
-// Put stores copies of descriptors under keys of 32 bits. A carrier holds about 20,000, and FileDescriptorStoreMax= counts the carriers.
+// Put stores duplicates of the descriptors. fds maps a 32-bit key of the caller's choice to a descriptor.
+// One carrier holds about 20,000 descriptors. Only the carriers count against the unit's FileDescriptorStoreMax=.
 func Put(fds map[int]int) error {
 	var carriers []int
 	defer func() { closeAll(carriers) }()
@@ -47,7 +50,7 @@ func Put(fds map[int]int) error {
 	return notify("FDSTORE=1\nFDPOLL=0", unix.UnixRights(carriers...))
 }
 
-// fill sends descriptors until the socket is full, and returns the keys of the others.
+// fillCarrier sends descriptors until the socket's buffer is full, and returns the keys that it has not sent.
 func fill(socket int, keys []int, fds map[int]int) ([]int, error) {
 	for some := range slices.Chunk(keys, perMessage) {
 		var text []byte
@@ -68,7 +71,8 @@ func fill(socket int, keys []int, fds map[int]int) ([]int, error) {
 	return keys, nil
 }
 
-// Take empties the store, and returns what the previous process has put there. The descriptors have new numbers, and the caller closes them.
+// Take empties the store, and returns the descriptors that the previous process passed to Put, by key.
+// The descriptors have new numbers. The caller must close them.
 func Take() (map[int]int, error) { return unload(activation.Files(true)) }
 
 func unload(carriers []*os.File) (map[int]int, error) {
@@ -76,13 +80,15 @@ func unload(carriers []*os.File) (map[int]int, error) {
 	if len(carriers) == 0 {
 		return fds, nil
 	}
-	errs := []error{notify("FDSTOREREMOVE=1", nil)} // first, so that no later process meets the same error
+	// Remove the carriers from systemd first, so that a broken carrier cannot also affect the next process.
+	errs := []error{notify("FDSTOREREMOVE=1", nil)}
 	for _, carrier := range carriers {
 		errs = append(errs, empty(int(carrier.Fd()), fds), carrier.Close())
 	}
 	return fds, errors.Join(errs...)
 }
 
+// drainCarrier receives all descriptors that wait in the socket, and adds them to the map by key.
 func empty(socket int, into map[int]int) error {
 	text := make([]byte, keyBytes*perMessage)
 	control := make([]byte, unix.CmsgSpace(4*perMessage))
@@ -96,8 +102,9 @@ func empty(socket int, into map[int]int) error {
 		}
 		var rights []int
 		if messages, _ := unix.ParseSocketControlMessage(control[:controlLength]); len(messages) > 0 {
-			rights, _ = unix.ParseUnixRights(&messages[0]) // they are counted below
+			rights, _ = unix.ParseUnixRights(&messages[0]) // the length check below catches a failure
 		}
+		// The kernel delivers fewer descriptors than keys if this process has reached its limit of open files.
 		if len(rights)*keyBytes != n {
 			closeAll(rights)
 			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
@@ -108,7 +115,7 @@ func empty(socket int, into map[int]int) error {
 	}
 }
 
-// notify is sd_notify with descriptors, which go-systemd lacks.
+// notify sends an sd_notify message with attached descriptors, which the go-systemd library does not support.
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {

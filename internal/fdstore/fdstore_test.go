@@ -19,13 +19,16 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// test/system/boot has the real systemd.
+// The test plays the role of systemd: it receives the carriers (the sockets that hold the stored descriptors) from Put, and passes
+// them back.
+// Every descriptor must return under its original key. test/system/boot tests with the real systemd.
 func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	t.Setenv(socketVariable, path)
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
 	must(t, err)
 	defer systemd.Close()
+	// expectNotification reads a message that must start with want, and returns the attached files.
 	hears := func(want string) (files []*os.File) {
 		text, control := make([]byte, 256), make([]byte, 2048)
 		n, controlLength, _, _, err := systemd.ReadMsgUnix(text, control)
@@ -42,7 +45,9 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 		return files
 	}
 
-	var ends [2]int // for reading and for writing
+	// Even keys get the read end of a pipe, and odd keys get the write end. The access mode of a returned descriptor (O_RDONLY is 0,
+	// O_WRONLY is 1) must therefore equal key&1.
+	var ends [2]int
 	must(t, unix.Pipe2(ends[:], unix.O_CLOEXEC))
 	put := map[int]int{}
 	for key := -2; key < 3*perMessage; key++ {
@@ -63,6 +68,7 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	}
 }
 
+// With a minimal send buffer, only some descriptors fit into the carrier. fillCarrier must return exactly the keys of the others.
 func TestAFullCarrierLeavesTheRestToTheNext(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	must(t, err)

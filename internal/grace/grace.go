@@ -1,4 +1,4 @@
-// Package grace gives cleanup work a limited time after a stop, for example to release a Lease.
+// Package grace gives cleanup work a grace period after shutdown begins, for example to release a Kubernetes Lease.
 package grace
 
 import (
@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// After returns a context with the values of stop, which ends when the period has passed since the end of stop. If stop has already
-// ended, the period begins now.
+// After returns a context that keeps the values of parent, but outlives it by period.
+// If parent is already cancelled, the period starts now.
 func After(stop context.Context, period time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(stop))
 	unregister := context.AfterFunc(stop, func() {

@@ -5,20 +5,23 @@ import (
 	"sync"
 )
 
-// RunDoctor is the remedy of the conditions whose cause the checks of `headgate doctor` find.
+// RunDoctor is the remedy for faults that `headgate doctor` can diagnose.
 const RunDoctor = "headgate doctor"
 
-// Kind holds what all conditions with one code have in common. Condition documents the fields of the same names.
+// Kind is a catalog entry. It holds the properties shared by all conditions with one code.
+// A condition is a fault that `headgate status` reports.
 type Kind struct {
 	Code     Code
 	Severity Severity
-	Degrades bool
+	Degrades bool // the host cannot do all of its work, so `headgate status` exits with 1
 	Topic    Topic
-	// GradeFact is the fact of vip/grade that Condition.LoweringGrade sets. Most kinds have none.
+	// GradeFact is the reason, such as "disk", that Condition.LoweringGrade gives for lowering the host's grade. The grade is the health
+	// rating that decides which host gets the virtual IPs (see vip/grade). Most kinds leave it empty.
 	GradeFact string
 	// Meaning explains the code in docs/reference/conditions.md.
 	Meaning string
-	// Remedy is the default. If it has a placeholder such as PID, the code that detects the fault should call Condition.WithRemedy.
+	// Remedy is the default command for fixing or diagnosing the fault. If it has a placeholder such as PID, the code that detects the
+	// fault should call Condition.WithRemedy.
 	Remedy string
 }
 
@@ -27,7 +30,7 @@ func Catalog() []Kind {
 	return slices.Concat(sourceKinds(), proxyKinds(), hostKinds(), addressKinds(), groupKinds(), applicationKinds())
 }
 
-// kindOf treats a code that the catalog lacks as Unknown. A test ensures that no constant of this package is such a code.
+// kindOf returns the catalog entry for code, or the entry Unknown if there is none. A test ensures that every Code constant has an entry.
 func kindOf(code Code) Kind {
 	if kind, found := kindsByCode()[code]; found {
 		return kind

@@ -1,6 +1,6 @@
 package health
 
-// The codes of conditions about the addresses of this host. addressKinds explains each.
+// These codes identify conditions (faults that `headgate status` reports) about virtual IPs (VIPs) and the forwarding of their traffic.
 const (
 	VIPWithoutOwner      Code = "VIPWithoutOwner"
 	VIPNotRouted         Code = "VIPNotRouted"
@@ -23,6 +23,8 @@ const (
 	HostDrained          Code = "HostDrained"
 )
 
+// addressKinds returns the catalog entries for the codes above. Degrades marks the faults that make `headgate status` exit with 1.
+// The "VIP process" is the service headgate-vip. A host's "grade" is its health rating, which decides which host gets the VIPs.
 func addressKinds() []Kind {
 	return []Kind{
 		{

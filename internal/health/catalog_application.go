@@ -1,6 +1,6 @@
 package health
 
-// The codes of conditions about the applications behind the gateway. applicationKinds explains each.
+// These codes identify conditions (faults that `headgate status` reports) about the applications behind the gateway.
 const (
 	RouteFailing       Code = "RouteFailing"
 	EndpointsUnhealthy Code = "EndpointsUnhealthy"
@@ -10,6 +10,7 @@ const (
 	PluginTaskFailing  Code = "PluginTaskFailing"
 )
 
+// applicationKinds returns the catalog entries for the codes above. Remedy is the command that helps the operator find the cause.
 func applicationKinds() []Kind {
 	return []Kind{
 		{

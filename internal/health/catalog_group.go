@@ -1,6 +1,6 @@
 package health
 
-// The codes of conditions about the other hosts of the group. groupKinds explains each.
+// These codes identify conditions (faults that `headgate status` reports) about the group: the edge hosts that share virtual IPs (VIPs).
 const (
 	MemberDown         Code = "MemberDown"
 	MemberDegraded     Code = "MemberDegraded"
@@ -17,6 +17,9 @@ const (
 	BehindPartner      Code = "BehindPartner"
 )
 
+// groupKinds returns the catalog entries for the codes above. Degrades marks the faults that make `headgate status` exit with 1.
+// A fault with a GradeFact can also lower the host's grade, the health rating that decides which host gets the VIPs.
+// "Shares" are the portions of the traffic that go to each Kubernetes cluster.
 func groupKinds() []Kind {
 	return []Kind{
 		{

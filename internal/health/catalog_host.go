@@ -1,6 +1,6 @@
 package health
 
-// The codes of conditions about the processes, files and resources of the host. hostKinds explains each.
+// These codes identify conditions (faults that `headgate status` reports) about the processes, files and resources of the host.
 const (
 	DaemonUnresponsive       Code = "DaemonUnresponsive"
 	DaemonOutdated           Code = "DaemonOutdated"
@@ -24,6 +24,8 @@ const (
 	Unknown                  Code = "Unknown"
 )
 
+// hostKinds returns the catalog entries for the codes above. Degrades marks the faults that make `headgate status` exit with 1.
+// A fault with a GradeFact can also lower the host's grade, the health rating that decides which host gets the virtual IPs (VIPs).
 func hostKinds() []Kind {
 	return []Kind{
 		{

@@ -1,6 +1,6 @@
 package health
 
-// The codes of conditions about nginx. proxyKinds explains each.
+// These codes identify conditions (faults that `headgate status` reports) about the proxy, which is nginx.
 const (
 	ProxyUnreachable Code = "ProxyUnreachable"
 	ProxyMasterLost  Code = "ProxyMasterLost"
@@ -14,6 +14,8 @@ const (
 	ProxyUpdateFailed  Code = "ProxyUpdateFailed"
 )
 
+// proxyKinds returns the catalog entries for the codes above. Degrades marks the faults that make `headgate status` exit with 1.
+// "Objects" are the pieces of configuration, such as routes and certificates, that the daemon pushes to nginx's workers.
 func proxyKinds() []Kind {
 	return []Kind{
 		{
