@@ -1,6 +1,7 @@
 package health
 
-// The codes of conditions about the cluster, the manifests and the sync loop. sourceKinds explains each.
+// These codes identify the health conditions of an edge host that concern its source of Kubernetes objects (a cluster or manifest
+// files) and the sync loop that applies them to the proxy. sourceKinds explains each code.
 const (
 	SourceNotSynced        Code = "SourceNotSynced"
 	SourceFailing          Code = "SourceFailing"
@@ -21,6 +22,9 @@ const (
 	BuildSlow              Code = "BuildSlow"
 )
 
+// sourceKinds returns the catalog entries for these codes. Degrades makes the host count as degraded in `headgate status`. GradeFact
+// names the input of the host's health grade that the condition can set. A host with a worse grade hands its virtual IPs to a
+// healthier host. Remedy is the command that is suggested to the operator.
 func sourceKinds() []Kind {
 	return []Kind{
 		{

@@ -1,5 +1,6 @@
 // Package health defines the conditions that describe an edge host, such as "the proxy does not answer". The code that detects a fault
-// creates a Condition. The commands, the dashboard, the metrics, systemd's status line and the grade all read the resulting List.
+// creates a Condition. The commands, the dashboard, the metrics and systemd's status line all read the resulting List. So does the
+// host's grade, a health rating that decides which host of a group gets the virtual IP addresses (VIPs).
 //
 // The package detects nothing itself. catalog.go lists every kind of condition. To add one, see docs/development/daemons.md.
 package health
@@ -42,9 +43,10 @@ type Condition struct {
 	Subject string `json:"subject,omitempty"`
 	// Message is for people, and may change in any release. It can quote text from outside, including line breaks.
 	Message string `json:"message"`
-	// Remedy is the command that fixes the fault, or else the one that shows its cause.
+	// Remedy is a command that fixes the fault or shows its cause.
 	Remedy string `json:"remedy"`
-	// GradeFact names a fact of vip/grade if the condition lowers the grade of the host. GradeDetail is the detail of that fact.
+	// GradeFact is set if the condition lowers the host's grade. It names one of the inputs from which package vip/grade computes the
+	// grade, such as "source". GradeDetail is the explanation that goes with it.
 	GradeFact   string `json:"gradeFact,omitempty"`
 	GradeDetail string `json:"gradeDetail,omitempty"`
 }
@@ -70,12 +72,13 @@ func (c Condition) WithRemedy(command string) Condition {
 	return c
 }
 
-// LoweringGrade makes the condition set the grade fact that the catalog names for it. That can move addresses to another host.
+// LoweringGrade returns a copy that lowers the host's grade, using the GradeFact from the catalog. A lower grade can move VIPs to
+// another host.
 func (c Condition) LoweringGrade(detail string) Condition {
 	c.GradeFact = kindOf(c.Code).GradeFact
 	c.GradeDetail = detail
 	return c
 }
 
-// FailsDoctor reports whether the condition is a critical fault of the host itself.
+// FailsDoctor reports whether the condition is a critical fault of the host itself, which makes `headgate doctor` fail.
 func (c Condition) FailsDoctor() bool { return c.Degrades && c.Severity == Critical }

@@ -8,6 +8,8 @@ import (
 	"testing"
 )
 
+// Every Code constant in catalog_*.go must have exactly one catalog entry (a Kind), with all required fields. Go cannot list constants
+// at run time, so the test finds them in the source text.
 func TestEachCodeHasOneCompleteKind(t *testing.T) {
 	files, err := filepath.Glob("catalog_*.go")
 	if err != nil {
@@ -31,6 +33,8 @@ func TestEachCodeHasOneCompleteKind(t *testing.T) {
 	}
 }
 
+// The displayed list must start with the host's own fault, and must cut the 1000 route conditions to ten, so that the condition about
+// the other host stays visible.
 func TestManyConditionsOfOneCodeHideNoOther(t *testing.T) {
 	list := List{New(MemberDown, "partner")}
 	list.AddEach(RouteFailing, slices.Repeat([]string{"route"}, 1000))

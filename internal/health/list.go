@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// State sums up a host in the word that all commands and the dashboard use.
+// State is the overall health of an edge host, as all commands and the dashboard show it.
 type State string
 
 // The states, from the best to the worst.
@@ -17,10 +17,10 @@ const (
 	Down           State = "down"            // the other hosts get no heartbeats from it
 )
 
-// List holds the conditions of one host.
+// List holds the conditions of one host. Each condition describes one current fault.
 type List []Condition
 
-// Add appends a new condition. The arguments are those of New.
+// Add appends a new condition, whose message is formatted as by fmt.Sprintf.
 func (l *List) Add(code Code, format string, args ...any) {
 	*l = append(*l, New(code, format, args...))
 }
@@ -84,8 +84,8 @@ func (l List) Sorted() List {
 	return slices.SortedStableFunc(slices.Values(l), func(a, b Condition) int { return rank(a) - rank(b) })
 }
 
-// Abridged returns a list for a terminal, in which a thousand dead Services do not hide a lost partner. It keeps ten conditions of each
-// code, and replaces the rest by one that counts them.
+// Abridged shortens the list for a terminal, so that a thousand failing Services do not hide that another host is down. It keeps ten
+// conditions per code, and replaces the rest with an "and N more" entry.
 func (l List) Abridged() (short List) {
 	const keptPerCode = 10
 	total := l.CountByCode()

@@ -13,7 +13,8 @@ import (
 
 const (
 	capacity = 4096
-	// A caller waits this long for its line, so that a healthy log is complete even if the process crashes right afterwards.
+	// writeTimeout is how long a caller waits for its line to be written. As long as the destination is fast, no line is lost even if the
+	// process crashes right after logging.
 	writeTimeout = 5 * time.Millisecond
 	flushTimeout = 2 * time.Second
 )
@@ -29,6 +30,8 @@ type Queue struct {
 	drained chan struct{} // closed when the goroutine ends; nil while there is none
 }
 
+// add queues a write, and starts the writer goroutine if none is running. Only the caller that starts the goroutine waits, so a
+// stalled destination does not delay later callers.
 func (q *Queue) add(write func()) {
 	q.mu.Lock()
 	if len(q.waiting) < capacity {
@@ -53,7 +56,8 @@ func (q *Queue) run() {
 	}
 }
 
-// next returns nil when there is nothing left to do.
+// next returns the next queued write, or the OnRecovery call once the queue is empty. When nothing is left, it marks the queue as idle
+// and returns nil.
 func (q *Queue) next() func() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -101,7 +105,7 @@ func (w writer) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Handler is the same for a handler that has no writer, such as the one for journald.
+// Handler returns a handler that passes each record through the queue. Use it for a destination that has no io.Writer, such as journald.
 func (q *Queue) Handler(destination slog.Handler) slog.Handler { return handler{destination, q} }
 
 type handler struct {
