@@ -13,12 +13,17 @@ import (
 	"headgate/internal/sorted"
 )
 
+// These tests check which request failures are reported to the owner of a route as Kubernetes Events, and what the Events say.
+
+// fixedFailures is a fake Observations that returns a fixed list of failures.
 type fixedFailures []failure.Summary
 
 func (f fixedFailures) Failures() []failure.Summary           { return f }
 func (fixedFailures) LastError(string) *failure.EndpointError { return nil }
 func (fixedFailures) WasUnrouted(string) bool                 { return false }
 
+// shopFailures reports that failedRequests of totalRequests for the Ingress shop/web failed for the given reason. service is the
+// backend: "web" is in the Ingress's namespace, and "private/web" is in another namespace, which no Event may mention.
 func failed(reason failure.Reason, service string, count, requests uint64) fixedFailures {
 	list := fixedFailures{{
 		Host: "shop.test", Kind: "Ingress", Object: "shop/web", Service: service, Port: "80",
@@ -36,8 +41,9 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 		seen fixedFailures
 		want string // part of the message; empty for no Event
 	}{
-		"an outage":         {failed("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
-		"a rate limit":      {failed("rate-limited", "web", 9, 10), "9 of 10 requests"},
+		"an outage":    {failed("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
+		"a rate limit": {failed("rate-limited", "web", 9, 10), "9 of 10 requests"},
+		// no "(Service …)" follows the explanation
 		"another namespace": {failed("endpoint-timeout", "private/web", 9, 10), "in time. "},
 		"a single failure":  {failed("endpoint-timeout", "web", 1, 1), ""},
 		"a small share":     {failed("endpoint-timeout", "web", 9, 1000), ""},
@@ -54,6 +60,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
+	// A shadowed Ingress is served by headgate but still owned by another controller, so it gets no Events.
 	built.Shadowed = map[string][]snapshot.Key{"Ingress": {web.Key}}
 	if events := Events(failed("endpoint-timeout", "web", 9, 10), built, objects); len(events) > 0 {
 		t.Errorf("shadow mode writes %+v", events)
@@ -72,6 +79,7 @@ func inShop(name string) snapshot.Meta {
 }
 
 func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
+	// The Event falls back to this text if no specific cause is found.
 	const general = "no ready pod that the gateway can use"
 	ports := []snapshot.EndpointPort{{Name: "http", Number: 8080}}
 	ready := []snapshot.Endpoint{{Ready: true}}
@@ -104,11 +112,12 @@ func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 	}
 }
 
-// unroutedShop has seen requests for shop.test that matched no route.
+// unroutedShop is a fake Observations in which requests for shop.test matched no route.
 type unroutedShop struct{ fixedFailures }
 
 func (unroutedShop) WasUnrouted(host string) bool { return host == "shop.test" }
 
+// Only the Gateway "edge" exists, and clients have requested only the host shop.test.
 func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 	type parents = []gatewayv1.ParentReference
 	for name, c := range map[string]struct {

@@ -20,7 +20,8 @@ type IgnoredIngress struct {
 	Why string
 }
 
-// IgnoredIngresses lists the ignored Ingresses, except those that already have a problem which explains it.
+// IgnoredIngresses finds the ignored Ingresses among objects. built is the result of computing the routes from those objects. An
+// Ingress for which built already reports a problem is left out, because that problem explains why it is not served.
 func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list []IgnoredIngress) {
 	served := built.Served[ingress.Kind]
 	if len(served) == len(objects.Ingresses) {
@@ -51,6 +52,7 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 	return list
 }
 
+// describeClass says why the class of an Ingress does not select headgate. spec.ingressClassName overrides the legacy annotation.
 func describeClass(in *snapshot.Ingress) string {
 	class := in.Annotations[annotations.IngressClass]
 	if name := in.Spec.IngressClassName; name != nil && *name != "" {

@@ -13,9 +13,11 @@ import (
 const (
 	// lossWindow is the time within which a decline counts as sudden.
 	lossWindow = 5 * time.Minute
-	// lossShownFor ends the report of a partial loss, which by then is probably the new normal. A total loss does not expire.
+	// lossShownFor is how long a partial loss is reported. After that, the lower count is probably intended. The report of a total loss
+	// does not expire.
 	lossShownFor = 30 * time.Minute
-	// minPartialLoss and minTotalLoss keep everyday changes of a small site quiet, such as scaling from three pods to one.
+	// minPartialLoss is how many routes or endpoints must vanish for a report if some remain. minTotalLoss applies if none remain. They
+	// prevent reports about everyday changes of a small site, such as scaling from three pods to one.
 	minPartialLoss = 10
 	minTotalLoss   = 2
 )
@@ -26,7 +28,7 @@ type Inventory struct {
 	Nodes, ReadyNodes            int
 }
 
-// InventoryOf counts a model and the nodes of its cluster.
+// InventoryOf counts the routes, upstreams and endpoints of a routing model, and the cluster's nodes.
 func InventoryOf(m *model.Model, nodes []*snapshot.Node) Inventory {
 	inventory := Inventory{Upstreams: m.Upstreams.Len(), Nodes: len(nodes)}
 	for _, host := range m.Hosts {
@@ -43,8 +45,9 @@ func InventoryOf(m *model.Model, nodes []*snapshot.Node) Inventory {
 	return inventory
 }
 
-// Losses notices when most routes or endpoints vanish. The loss guard holds back a deletion that looks like a fault of the source;
-// Losses reports the deletions that were applied. The zero value is ready. It is not safe for concurrent use.
+// LossDetector reports a health condition when most routes or endpoints suddenly vanish. It only reports deletions that have been
+// applied; holding back a suspicious deletion is the job of a separate component, the loss guard. The zero value is ready to use. It
+// is not safe for concurrent use.
 type Losses struct {
 	routes, endpoints decline
 }
@@ -72,14 +75,15 @@ func (l *Losses) Observe(now time.Time, served Inventory) (list health.List) {
 	return list
 }
 
-// Accept makes the next observation the new normal. It reports whether there was a loss.
+// Accept implements `headgate accept`: it forgets all earlier counts, so that the next observation becomes the baseline. It returns
+// whether a loss was being reported.
 func (l *Losses) Accept() bool {
 	hadLoss := l.routes.isLost() || l.endpoints.isLost()
 	*l = Losses{}
 	return hadLoss
 }
 
-// ReportedLosses is the part of Losses that survives a restart of the daemon.
+// ReportedLosses is the state of a LossDetector that survives a restart of the daemon.
 type ReportedLosses struct {
 	RoutesBefore    int       `json:"routesBefore"`
 	RoutesLostAt    time.Time `json:"routesLostAt"`
@@ -92,15 +96,16 @@ func (l *Losses) Reported() ReportedLosses {
 	return ReportedLosses{l.routes.before, l.routes.lostAt, l.endpoints.before, l.endpoints.lostAt}
 }
 
-// Restore continues the reports of an earlier daemon. The next observation ends those that no longer apply.
+// Restore loads the losses that were reported before a restart. The next call of Observe clears any loss that no longer applies.
 func (l *Losses) Restore(r ReportedLosses) {
 	l.routes = decline{before: r.RoutesBefore, lostAt: r.RoutesLostAt}
 	l.endpoints = decline{before: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
 }
 
-// decline follows one count over time.
+// declineTracker watches one count, such as the number of routes, for a sudden drop.
 type decline struct {
-	// peaks holds the samples of the last lossWindow that no later sample has reached. The first one is therefore the maximum.
+	// peaks implements a sliding-window maximum. It holds each sample of the last lossWindow that is greater than all later samples, so
+	// peaks[0] is the maximum.
 	peaks []sample
 	// before is the count before the loss that is being reported, or 0 if there is none.
 	before int
@@ -117,6 +122,7 @@ func (d *decline) isLost() bool { return d.before > 0 }
 func (d *decline) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
+	// Stop reporting if the count has recovered, or if a partial loss has expired.
 	if !isMostLost(d.before, count) || count > 0 && now.Sub(d.lostAt) > lossShownFor {
 		d.before = 0
 	}
@@ -126,6 +132,7 @@ func (d *decline) observe(now time.Time, count int) {
 	}
 }
 
+// isMostLost reports whether the count has fallen by more than half, and by enough to be worth a report.
 func isMostLost(before, now int) bool {
 	if now == 0 {
 		return before >= minTotalLoss

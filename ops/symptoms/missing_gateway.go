@@ -11,10 +11,11 @@ import (
 	"headgate/sync/status/kubestatus"
 )
 
-// missingGatewayEvents returns an Event for each route that clients ask for, but whose Gateways do not exist. No controller writes a
-// status for such a route, so its owner would otherwise see nothing after a typo in parentRefs.
+// missingGatewayEvents returns a Kubernetes Event for each HTTPRoute or GRPCRoute whose Gateways do not exist, if clients have
+// requested one of its host names. No controller writes a status for such a route, so its owner would otherwise get no hint about a
+// typo in parentRefs.
 func missingGatewayEvents(seen Observations, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
-	if len(objects.Gateways) == 0 { // the host may lack the permission to read them
+	if len(objects.Gateways) == 0 { // headgate may simply lack the permission to read Gateways
 		return nil
 	}
 	gateways := map[snapshot.Key]bool{}

@@ -10,8 +10,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// whyNoEndpoints distinguishes the usual causes of the reason no-endpoints: a wrong selector, pods that are not ready, and a named
-// targetPort that no pod has. It returns the cause and the fix, or "" if none of them applies or the Service is in another namespace.
+// whyNoEndpoints diagnoses a route whose requests fail because its Service has no endpoints. It recognizes three causes: a wrong
+// selector, a named targetPort that no pod has, and pods that are not ready. It returns the cause and the fix as text for a Kubernetes
+// Event, or "" if none of the causes applies.
+//
+// It also returns "" for a Service in another namespace (written "namespace/name"), about which the Event must reveal nothing.
 func whyNoEndpoints(s failure.Summary, objects *snapshot.Snapshot) string {
 	if s.Reason != "no-endpoints" || strings.Contains(s.Service, "/") {
 		return ""
@@ -42,7 +45,7 @@ func whyNoEndpoints(s failure.Summary, objects *snapshot.Snapshot) string {
 	return ""
 }
 
-// podFacts is what the EndpointSlices of a Service say about its pods.
+// podFacts summarizes the pods of a Service, as listed in its EndpointSlices.
 type podFacts struct {
 	exist      bool
 	anyHasPort bool

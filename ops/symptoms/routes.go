@@ -1,5 +1,6 @@
-// Package symptoms detects the conditions that only show over time: routes that keep failing, a sudden loss of routes or endpoints, and
-// slow builds. None of them degrades the host or moves an address, because the next host would have the same symptom. The daemon feeds it.
+// Package symptoms detects health conditions that only show over time: routes that keep failing, a sudden loss of routes or endpoints,
+// and slow computations of the routes. The daemon supplies the measurements. These conditions are only reported. They never mark the
+// host as degraded or cause a failover, because any other host would have the same symptom.
 package symptoms
 
 import (
@@ -16,7 +17,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// A route is failing if it has both this share and this number of errors in the window of the traffic meter.
+// A route counts as failing if its recent errors reach both of these thresholds: a share of its requests, and an absolute number.
 const (
 	minErrorShare = 0.05
 	minErrors     = 5
@@ -25,9 +26,10 @@ const (
 // maxConditions bounds the work during an outage of a large site.
 const maxConditions = 50
 
-// FailingRoutes returns a condition for each route with many responses of status 500 or above, or with many other faults, such as responses
-// that break off. failures must be in the order of failure.Rank. whyClosed says why the gateway itself refuses the requests of a route, or
-// returns "".
+// FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
+//
+// routes holds the request statistics of each route. failures holds the failed requests by route and reason, and must be sorted by
+// failure.Rank. whyClosed says why the gateway itself refuses all requests of a route (the route fails closed), or returns "".
 func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
 	for _, r := range routes {
@@ -45,6 +47,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 			list = append(list, failingWithoutReason(r, whyClosed(r.RouteKey)).About(r.Host))
 		}
 	}
+	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, s := range failures {
 		isFrequentFault := s.Class == failure.Fault && s.Failed >= minErrors && s.Share() >= minErrorShare
 		if isFrequentFault && s.Object != "" && !reported[traffic.RouteOf(s)] && len(list) < maxConditions {
@@ -55,6 +58,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	return list
 }
 
+// conditionWithReason describes a failing route whose cause is known, and suggests the command that shows more details.
 func failingWithReason(s failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
 	cause := s.Explanation + ". " + s.Advice
 	target := s.Kind + " " + s.Object
@@ -70,7 +74,8 @@ func failingWithReason(s failure.Summary, whyClosed func(traffic.RouteKey) strin
 		100*s.Share(), cmp.Or(s.Host, "any host"), target, s.Reason, cause).WithRemedy(remedy).About(s.Host)
 }
 
-// failingWithoutReason describes the errors that a host of release 0.4 or older has counted, because those hosts record no reasons.
+// conditionWithoutReason describes a failing route for which only the error rate is known. Hosts that run release 0.4 or older count
+// errors but record no reasons.
 func failingWithoutReason(r traffic.RouteFigures, whyClosed string) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*r.ErrorShare, cmp.Or(r.Host, "any host"))
 	if whyClosed != "" {

@@ -10,10 +10,13 @@ import (
 	"headgate/internal/health"
 )
 
+// Each case feeds a series of route counts to the detector, and checks whether a loss is reported after the last count. A loss means
+// that more than half of the routes vanish within 5 minutes: at least 10 routes, or at least 2 if none remain. The report expires
+// after 30 minutes, unless no route is left.
 func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		interval time.Duration
+		interval time.Duration // the time between two counts
 		routes   []int
 		want     bool
 	}{
@@ -24,8 +27,8 @@ func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 		{"a small site shrinks", time.Second, []int{6, 1}, false},
 		{"a small site vanishes", time.Second, []int{3, 0}, true},
 		{"a new host", time.Second, []int{0, 0}, false},
-		{"they return", time.Second, []int{100, 0, 90}, false},
-		{"it outlasts the window", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 20)...), true},
+		{"the routes return", time.Second, []int{100, 0, 90}, false},
+		{"the report outlasts the 5-minute window", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 20)...), true},
 		{"a partial loss expires", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 40)...), false},
 		{"a total loss stays", time.Minute, append([]int{100}, make([]int, 40)...), true},
 	} {
@@ -52,6 +55,7 @@ func TestNodesThatAreNotReadyExplainMissingEndpoints(t *testing.T) {
 	}
 }
 
+// A build (one computation of the routes) counts as slow after 10 seconds, and stays reported for 5 minutes after it ends.
 func TestASlowBuildIsReportedWhileItRunsAndForAWhileAfter(t *testing.T) {
 	var timer BuildTimer
 	start := time.Now()

@@ -1,5 +1,6 @@
-// Package webhooksetup stores the Secret and the ValidatingWebhookConfiguration of the admission webhook in a cluster, and asks the API
-// server whether the webhook answers. It acts with the administrator's credentials, never with the daemon's. `headgate webhook` runs it.
+// Package webhooksetup implements `headgate webhook`, which installs headgate's admission webhook in a cluster and checks that the API
+// server can call it. An installation consists of two objects: a Secret with the webhook's keys, and a ValidatingWebhookConfiguration,
+// called the registration here. The package uses the administrator's credentials, never the daemon's.
 package webhooksetup
 
 import (
@@ -29,10 +30,10 @@ const (
 	probePause     = 200 * time.Millisecond
 )
 
-// Policy is what the API server does while the webhook does not answer.
+// Policy is the webhook's failure policy. It tells the API server how to treat objects while the webhook is unreachable.
 type Policy = admissionregistrationv1.FailurePolicyType
 
-// The policies.
+// Ignore admits the objects unchecked, and Fail rejects them.
 const (
 	Ignore = admissionregistrationv1.Ignore
 	Fail   = admissionregistrationv1.Fail
@@ -46,17 +47,17 @@ type Status struct {
 	Address       string    `json:"address"`
 	FailurePolicy Policy    `json:"failurePolicy"`
 	CAExpiry      time.Time `json:"caExpiry"`
-	// Trouble says why the webhook does not judge objects; "" if it does.
+	// Problem says why the webhook does not validate objects. It is empty if the webhook works.
 	Trouble string `json:"trouble,omitempty"`
 }
 
-// Cluster holds one registration, as it was read or written last. It is not safe for concurrent use.
+// Cluster manages the webhook's two objects in one cluster. It is not safe for concurrent use.
 type Cluster struct {
-	name     snapshot.Key
+	name     snapshot.Key // the Secret's namespace and name; the registration has the same name
 	client   kubernetes.Interface
-	warnings []string // of the last probe
+	warnings []string // the API server's warnings in response to the last probe
 
-	// Each is nil while it does not exist.
+	// These are the objects as last read or written. A field is nil if its object does not exist.
 	secret     *corev1.Secret
 	registered *admissionregistrationv1.ValidatingWebhookConfiguration
 }
@@ -74,7 +75,8 @@ func AdminConfig(kubeconfig string) (*rest.Config, error) {
 	return config, nil
 }
 
-// Open reads the registration of a name. kubeconfig may be "": it is then found as by kubectl.
+// Open connects to the cluster, and reads the Secret and the registration with the given name, if they exist. If kubeconfig is "",
+// Open finds the file as kubectl does.
 func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
 	config, err := AdminConfig(kubeconfig)
 	if err != nil {
@@ -105,6 +107,7 @@ func orNil[T any](o *T, err error) (*T, error) {
 	return o, err
 }
 
+// warningHandler collects the API server's warnings in Cluster.warnings.
 type warningHandler struct{ c *Cluster }
 
 var _ rest.WarningHandler = warningHandler{}
@@ -126,7 +129,7 @@ func (c *Cluster) Keys() (*webhook.Keys, error) {
 	return keys, nil
 }
 
-// Policy is the registered one, or Ignore.
+// Policy returns the registered failure policy, or Ignore if there is none.
 func (c *Cluster) Policy() Policy {
 	if c.registered == nil || len(c.registered.Webhooks) == 0 {
 		return Ignore
@@ -134,7 +137,7 @@ func (c *Cluster) Policy() Policy {
 	return *cmp.Or(c.registered.Webhooks[0].FailurePolicy, new(Ignore))
 }
 
-// Install stores both objects. Each write fails if somebody else has changed the object since Open.
+// Install creates or updates the Secret and the registration. Each write fails if somebody else has changed the object since Open.
 func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []string, policy Policy) error {
 	if err := c.storeSecret(ctx, keys); err != nil {
 		return err
@@ -146,7 +149,7 @@ func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []
 	return c.register(ctx, next)
 }
 
-// Rotate moves on by one generation, and leaves the rest of the registration as it is.
+// Rotate switches the webhook to the next generation of keys. In the registration, it changes only the client configuration.
 func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	keys, err := c.Keys()
 	if err != nil {
@@ -160,7 +163,8 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 		next.Webhooks[0].ClientConfig = keys.Registration(c.name.Name, nil, Ignore).Webhooks[0].ClientConfig
 		return c.register(ctx, next)
 	}
-	if err := follow(); err != nil { // the last rotation may have been interrupted
+	// An earlier rotation may have been interrupted after it wrote the Secret, so bring the registration up to date first.
+	if err := follow(); err != nil {
 		return err
 	}
 	if err := keys.Rotate(now); err != nil {
@@ -202,7 +206,7 @@ func (c *Cluster) register(ctx context.Context, next *admissionregistrationv1.Va
 	return nil
 }
 
-// Uninstall removes the registration before the keys.
+// Uninstall deletes both objects. The registration goes first, so that the API server does not call a webhook that has lost its keys.
 func (c *Cluster) Uninstall(ctx context.Context) error {
 	if c.registered != nil {
 		if err := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Delete(ctx, c.name.Name, metav1.DeleteOptions{}); err != nil {
@@ -217,7 +221,7 @@ func (c *Cluster) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// Status probes the webhook until it judges, or maxWait is over.
+// Status probes the webhook until it works or maxWait has passed, and returns the last result.
 func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -239,8 +243,10 @@ func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, er
 	}
 }
 
-// probe has the API server call the webhook, by a dry run that stores nothing.
+// probe makes the API server call the webhook, by creating an Ingress in a dry run. The webhook recognizes the name of that Ingress
+// and responds with a warning, which proves that it was reached. probe returns "" on success, and otherwise describes the problem.
 func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string) {
+	// If the webhook is restricted to a list of namespaces, the Ingress must be in one of them.
 	namespace := metav1.NamespaceDefault
 	if s := c.registered.Webhooks[0].NamespaceSelector; s != nil && len(s.MatchExpressions) > 0 && s.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
 		namespace = s.MatchExpressions[0].Values[0]
@@ -250,6 +256,7 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string
 		ObjectMeta: metav1.ObjectMeta{Name: webhook.ProbeName},
 		Spec:       networkingv1.IngressSpec{IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}}},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	// If the webhook is reachable but cannot validate objects, its warning gives the reason.
 	notJudged := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotJudged) })
 	switch {
 	case slices.Contains(c.warnings, webhook.ProbeAnswer+keys.Address):
