@@ -1,3 +1,5 @@
+// Package apply implements `headgate apply` and its API operations. It validates a change to the stored manifests, and rejects the
+// whole change if any part could not be served. Otherwise it stores the change and waits for the proxy. It can also preview a change.
 // The daemon serves these operations.
 package apply
 

@@ -13,6 +13,9 @@ import (
 const savedPrefix = "before-restore-"
 
 // Apply restores the files of the plan. It returns the path of a tar.gz with the files that it has replaced or removed, or "" for none.
+//
+// It first writes all new files under temporary names, so a full disk leaves the existing files as they were. It renames the configuration
+// last, so that an interrupted restore does not start a new host with half of its files. Running the restore again completes it.
 func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	staged := map[string]string{} // the temporary names, by path
 	defer func() {

@@ -17,7 +17,7 @@ type Options struct {
 	compose.Options
 }
 
-// optionsJSON is the JSON form of Options. Options.Sources is a list of interface values, which JSON cannot decode, so each type of
+// sentOptions is the JSON form of Options. Options.Sources is a list of interface values, which JSON cannot decode, so each type of
 // source has its own field here. ingress.Source is embedded because older releases expect its fields at the top level.
 type sentOptions struct {
 	compose.Options

@@ -15,6 +15,10 @@ const (
 )
 
 // binaries holds the compiled test binaries of one stage (a group of test jobs), in a folder that no other run uses.
+//
+// Linking takes a quarter of the time of `make test`, and Go does not cache it. But Go skips it if the output file is up to date. So a
+// run takes the binaries that the last run has left in a cache, lets Go check or replace them, and returns them afterwards. The files
+// are moved, not shared, so that two checkouts can run their tests at the same time.
 type binaries struct {
 	cache  string // the shared folder, which keeps the binaries between runs
 	folder string // this run's private folder

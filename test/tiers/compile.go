@@ -11,6 +11,9 @@ import (
 )
 
 // compileAll brings the test binaries of the jobs up to date. It returns the compile failures, keyed by job name.
+//
+// Each go command loads and hashes all dependencies of its packages, which often takes longer than the tests do. So one command
+// builds many packages. Only if it fails is each package built alone, to find out which one is broken.
 func (r *runner) compileAll(ctx context.Context, jobs []job, binaries *binaries) map[string]result {
 	failures := map[string]result{}
 	for _, batch := range compileBatches(jobs) {

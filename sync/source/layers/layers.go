@@ -1,3 +1,6 @@
+// Package layers combines the objects of the cluster or manifest folder with objects that exist only on this host. For example, the
+// ACME layer adds each issued certificate as a Secret, so gateway/compose treats it like any other certificate.
+//
 // The daemon builds one Stack from the layers of its optional components, and the reconcile loop reads that Stack.
 package layers
 

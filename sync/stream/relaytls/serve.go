@@ -22,6 +22,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A job is one message on a SOCK_SEQPACKET socket: an ID and a preface, with three descriptors. These are the socket with TLS, the one
+// for the plain text, and a file with the Settings in JSON. A server takes the preface for the first bytes of its client; a client
+// sends it before the handshake.
+//
 // After the handshake, this process writes the byte Established to the plaintext socket, or an error message if the handshake failed.
 const (
 	Established      = 0
