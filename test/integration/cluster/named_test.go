@@ -104,7 +104,7 @@ func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 
 	source.Want(nil)
 	sees(t, source, hasSecrets(usual))
-	if strings.Contains(log.String(), "hidden") || strings.Contains(log.String(), "refuses") {
+	if strings.Contains(log.String(), "no filter reads") || strings.Contains(log.String(), "refuses") {
 		t.Error("the log contains a secret value or a permission error")
 	}
 }
