@@ -85,9 +85,11 @@ func (r *run) keyring() (secrets []gossip.Secret, err error) {
 		return err
 	}
 	if daemon, ok := r.daemon(); ok {
-		return secrets, daemon.Look(read)
+		err = daemon.Look(read)
+		return secrets, err
 	}
-	return secrets, read()
+	err = read()
+	return secrets, err
 }
 
 // reportMembers reports the members and the problems that the running VIP process knows.
