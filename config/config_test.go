@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// writeConfigFile writes a temporary headgate.yaml, and returns its path.
 func write(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
@@ -29,7 +30,7 @@ func compare(t *testing.T, want, got Config) {
 	}
 }
 
-// TestGoodValues sets each key to a value that is not its default.
+// TestGoodValues loads each YAML text. The function beside it turns the default configuration into the expected result.
 func TestGoodValues(t *testing.T) {
 	for _, c := range []struct {
 		yaml string
@@ -149,7 +150,7 @@ func TestGoodValues(t *testing.T) {
 	}
 }
 
-// TestBadValues holds the whole message: it is what the administrator has to go by.
+// TestBadValues compares the complete error messages, because administrators depend on them. "F" stands for the file's path.
 func TestBadValues(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"manifest: [/a]", "F:1: manifest: unknown key: did you mean manifests?"},
@@ -166,7 +167,7 @@ func TestBadValues(t *testing.T) {
 		{"stateDir: /s\nproxy: {mode: managed\nlog: {}\n", "F:2: not YAML: did not find expected ',' or '}'"},
 		{"stateDir: /s\rvip: {notify: [*hunter2]}", "F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes"},
 		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: text where a list is expected: write its entries in [ ]"},
-		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"},
+		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"}, // UTF-16
 		{"\xff\xfea\x00:", "F:1: not YAML: it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"},
 		{"a: [", "F:1: not YAML: did not find expected node content"},
 		{"stateDir: /s\nproxy: mode: managed\n", "F:2: not YAML: mapping values are not allowed in this context"},
@@ -265,7 +266,7 @@ func TestBadValues(t *testing.T) {
 	}
 }
 
-// TestOrder: a flag wins over a variable, a variable over the file, the file over the default.
+// TestPrecedence checks that a flag overrides an environment variable, which overrides the file, which overrides the default.
 func TestOrder(t *testing.T) {
 	file := write(t, "ingressClass: file\nproxy: {workerProcesses: 1, user: file}\ntrustedProxies: [10.0.0.0/8]\n")
 	t.Setenv("HEADGATE_INGRESSCLASS", "variable")
@@ -274,7 +275,7 @@ func TestOrder(t *testing.T) {
 	t.Setenv("HEADGATE_HSTS_MAXAGE", "5s")
 	t.Setenv("HEADGATE_METRICS_LISTEN", "")
 	t.Setenv("HEADGATE_LISTENERS_HTTPS", "")
-	t.Setenv("HEADGATE_TEST_ANYTHING", "is the tests' own affair")
+	t.Setenv("HEADGATE_TEST_ANYTHING", "variables with this prefix are ignored")
 	got, err := Load(file, []Override{
 		{"--set", "proxy.workerProcesses", "3"},
 		{"--manifests", "manifests", []string{"/with,comma", "/b"}},
@@ -344,7 +345,7 @@ func TestSources(t *testing.T) {
 		t.Error("a folder as configuration file: no error")
 	}
 	if _, err := os.Stat(DefaultFile); err == nil {
-		// Only an edge host has it, and there the default file is what it is.
+		// headgate is installed on this machine, so the remaining cases would read its real configuration.
 		t.Skipf("%s exists on this machine: the rest needs it to be missing", DefaultFile)
 	}
 	if _, err := Load("", nil, Source); err == nil || !strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
@@ -372,7 +373,7 @@ func TestSize(t *testing.T) {
 	}
 }
 
-// FuzzLoad: any file gives a configuration that holds its ranges, or an error that says something; never a panic.
+// FuzzLoad checks that Load never panics, and returns either a valid configuration or an error with a message.
 func FuzzLoad(f *testing.F) {
 	for _, k := range Keys() {
 		section, leaf, nested := strings.Cut(k.Name, ".")
@@ -391,17 +392,17 @@ func FuzzLoad(f *testing.F) {
 		c, err := Load(write(t, text), nil, NoSource)
 		if err != nil {
 			if strings.TrimSpace(err.Error()) == "" {
-				t.Error("an error without words")
+				t.Error("the error message is empty")
 			}
 			return
 		}
 		if again := validate(&c); len(again) > 0 {
-			t.Errorf("accepted, yet: %v", again)
+			t.Errorf("Load accepted an invalid configuration: %v", again)
 		}
 	})
 }
 
-// FuzzSize: what is read is printed so that it reads the same again.
+// FuzzSize checks that a parsed size survives formatting and parsing again.
 func FuzzSize(f *testing.F) {
 	for _, seed := range []string{"0", "1B", "32MiB", "1m", "9223372036854775807B"} {
 		f.Add(seed)
@@ -417,7 +418,7 @@ func FuzzSize(f *testing.F) {
 	})
 }
 
-// TestAHostWithoutIPv6 leaves out what nobody wrote, and refuses what somebody did.
+// On a host without IPv6, the default IPv6 listeners are dropped, but an explicitly configured IPv6 listener is an error.
 func TestAHostWithoutIPv6(t *testing.T) {
 	host := Host{NoIPv6: true}
 	c, err := host.Load(write(t, ""), nil, NoSource)
@@ -442,7 +443,7 @@ func TestAHostWithoutIPv6(t *testing.T) {
 	}
 }
 
-// TestAllMistakesAtOnce: those of the file's shape, of values and of ranges, and none that only follows from another.
+// A message omits the key if the flag already has the same name, as with --state-dir and stateDir.
 func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 	for _, c := range []struct{ place, key, want string }{
 		{"--manifests", "manifests", "--manifests: m"},
@@ -461,6 +462,8 @@ func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 	}
 }
 
+// One Load must report unknown keys, wrong types and invalid values together, but no error that only follows from another.
+// The expected errors are written as "line key".
 func TestAllMistakesAtOnce(t *testing.T) {
 	file := write(t, "typo: 1\nproxy: {mode: auto, workerConnections: many}\nlisteners: {http: [foo], https: []}\nstateDir: here\n")
 	_, err := Load(file, []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"m"}}}, Source)
@@ -511,7 +514,7 @@ func TestChangesNameTheKeys(t *testing.T) {
 		default:
 			t.Errorf("%s: Change is %q", k.Name, k.Change)
 		}
-		_ = old.Value(k.Name) // panics where the key has no field
+		_ = old.Value(k.Name) // panics if the key has no field
 	}
 }
 

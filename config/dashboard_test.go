@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// Each case maps an invalid configuration to a part of its error. "sesame" is a token that was pasted instead of its hash, and must
+// not appear in the error.
 func TestMistakesAboutTheDashboard(t *testing.T) {
 	for text, want := range map[string]string{
 		`dashboard: {listen: "0.0.0.0:9792"}`:                           "not a loopback address",
@@ -14,7 +16,7 @@ func TestMistakesAboutTheDashboard(t *testing.T) {
 		`dashboard: {service: edge/dashboard}`:                          "dashboard.url is empty",
 		`dashboard: {tokens: [{name: a, role: local}]}`:                 "write metrics or viewer or admin",
 		`dashboard: {tokens: [{name: a, role: admin, sha256: sesame}]}`: "not a SHA-256 hash",
-		`kubeconfig: /k`: "remove standalone",
+		`kubeconfig: /k`: "remove standalone", // conflicts with "standalone: true" below
 	} {
 		_, err := Load(write(t, "standalone: true\n"+text), nil, Source)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "sesame") {

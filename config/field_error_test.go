@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// The arguments of the program in vip.notify may be secrets, so Explain must replace that message. The other messages stay as they are.
 func TestExplainQuotesNoValueThatMayBeASecret(t *testing.T) {
 	err := fmt.Errorf("configuration:\n%w", errors.Join(
 		&FieldError{Place: "f:1", Key: "vip.notify[1]", Message: `"--token=sesame" is wrong`},

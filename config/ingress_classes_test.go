@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// Each map key is a part of the expected error, or "" if the classes are valid.
 func TestIngressClassesAreChecked(t *testing.T) {
 	vip := []netip.Addr{netip.MustParseAddr("192.0.2.10")}
 	for want, classes := range map[string][]IngressClass{

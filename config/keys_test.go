@@ -38,6 +38,8 @@ func TestDefaultsShareNoList(t *testing.T) {
 	}
 }
 
+// The comments on the fields of Config are published as the descriptions of the keys, through descriptions.gen.json.
+// This test checks that the file is up to date. With -update, it regenerates the file.
 func TestDescriptionsMatchTheComments(t *testing.T) {
 	comments := fieldComments(t)
 	byKey := map[string]string{}

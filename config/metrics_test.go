@@ -5,13 +5,14 @@ import (
 	"testing"
 )
 
+// Each case maps an invalid metrics.remote section to a part of its error.
 func TestMistakesAboutRemoteMetrics(t *testing.T) {
-	const allow = ", allow: [10.0.0.0/24]}}"
+	const allow = ", allow: [10.0.0.0/24]}}" // adds the required allow list, and closes the braces
 	for text, want := range map[string]string{
 		`metrics: {remote: {listen: ":9789"` + allow:         "is not address:port",
 		`metrics: {remote: {listen: "192.0.2.11:0"` + allow:  "is not address:port",
 		`metrics: {remote: {listen: "192.0.2.11:9789"}}`:     "metrics.remote.allow is empty",
-		`metrics: {remote: {listen: "0.0.0.0:9790"` + allow:  "uses port 9790",
+		`metrics: {remote: {listen: "0.0.0.0:9790"` + allow:  "uses port 9790", // the default port of the local metrics
 		`metrics: {remote: {listen: "192.0.2.1:443"` + allow: "uses port 443",
 		`metrics: {remote: {allow: [10.0.0.1]}}`:             "write 10.0.0.1/32",
 		`metrics: {remote: {certificateFile: /a.crt}}`:       "write both",

@@ -8,13 +8,17 @@ import (
 	"headgate/gateway/redact"
 )
 
+// This test puts the password "hunter2" into every key that may contain a secret, and checks that the displayed value hides it.
 func TestOnlyHarmlessKeysAreShown(t *testing.T) {
 	for _, key := range keyNames() {
 		c := Default()
-		if key == "vip.hook" { // the first element is the program
+		switch key {
+		case "vip.hook", "vip.notify": // the first element is the program, which is always shown
+			continue
+		case "dashboard.tokens", "vip.routed": // lists of structs, which Set cannot parse
 			continue
 		}
-		if Harmless(key) || key == "dashboard.tokens" || key == "vip.routed" || c.Set(key, "https://a.test/?key=hunter2") != nil || key == "vip.notify" {
+		if Harmless(key) || c.Set(key, "https://a.test/?key=hunter2") != nil {
 			continue
 		}
 		if shown := fmt.Sprint(c.Shown(key, redact.Blank)); strings.Contains(shown, "hunter2") {

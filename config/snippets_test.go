@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// A global snippet contains nginx directives for all Ingresses. Here, the directive lacks its final semicolon.
 func TestWrongGlobalSnippetIsRefused(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte("globalSnippets: {server: deny all}"), 0o600); err != nil {

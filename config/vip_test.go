@@ -10,6 +10,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestGoodVIPs loads valid settings for the virtual IPs (VIPs) and for the group of hosts that shares them.
+// The function beside each YAML text turns the default configuration into the expected result.
+// gossip.cluster and gossip.peers are the former names of gossip.group and gossip.members.
 func TestGoodVIPs(t *testing.T) {
 	for _, c := range []struct {
 		yaml string
@@ -51,6 +54,7 @@ func TestGoodVIPs(t *testing.T) {
 	}
 }
 
+// TestBadVIPs checks the first error of each invalid configuration. "F" stands for the file's path.
 func TestBadVIPs(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"gossip: {cluster: \"a b\"}", `F:1: gossip.cluster: "a b" is not a name: write letters, digits, '.', '-' and '_', such as headgate`},
@@ -128,7 +132,8 @@ func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
 	compare(t, want, got)
 }
 
-// A list is a group each, a group takes from vip what it leaves out, and a name is the same however it is written.
+// VIP.All must turn each entry of vip.addresses into a group that is named after the normalised address.
+// Each group inherits its unset fields from the vip section.
 func TestAll(t *testing.T) {
 	c, err := Load(write(t, `vip:
   interface: eth1

@@ -13,13 +13,17 @@ import (
 	"headgate/internal/spelling"
 )
 
-// compare lists the keys that are in force, and reports those that the file overrides with another value.
+// This file produces the warnings about an ingress-nginx ConfigMap. Each ConfigMap "key" maps to "settings" of headgate.yaml (r.file),
+// and headgate.yaml wins if both are set. r.Kept.Values has the ConfigMap's accepted values.
+//
+// reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied.
 func (r *reading) compare() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
+		// Compute the configuration that would result if this key won.
 		asked := r.file
 		overridden := false
-		_ = key.set(&asked, r.Kept.Values, nobodyChose) // it was checked
+		_ = key.set(&asked, r.Kept.Values, nobodyChose) // the value was validated earlier
 		for _, setting := range key.Settings {
 			if !r.file.Chosen(setting) || asked.Text(setting) == r.file.Text(setting) {
 				continue
@@ -38,14 +42,14 @@ func (r *reading) compare() {
 	}
 }
 
-// Warn reports on a key, if it is in force. text follows its name.
+// Warn adds the warning "<key> <text>", but only if the ConfigMap key is in effect.
 func (r *Result) Warn(key string, reason problem.Reason, text string) {
 	if slices.Contains(r.Applied, key) {
 		r.warn(key, reason, "%s %s", key, text)
 	}
 }
 
-// advise reports keys that are in force, but do something else than their author may expect.
+// warnAboutSurprises reports keys that are in effect, but may not do what their author expects.
 func (r *reading) advise() {
 	c := r.Config
 	values := r.Kept.Values
@@ -72,7 +76,9 @@ func (r *reading) advise() {
 	say("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
 }
 
-// closesEverything says why a global snippet would close every path. others has the http-snippet, which sorts before the rest.
+// checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
+// It returns nil for other keys. A snippet may refer to definitions in http-snippet, which is taken from others.
+// Keys are processed alphabetically, so http-snippet is already known by then.
 func closesEverything(key, value string, others map[string]string) error {
 	g := snippet.Global{HTTP: others["http-snippet"]}
 	to := map[string]*string{"http-snippet": &g.HTTP, "server-snippet": &g.Server, "location-snippet": &g.Location}[key]
@@ -88,7 +94,7 @@ func closesEverything(key, value string, others map[string]string) error {
 	return nil
 }
 
-// checkSnippets reports what is not translated of the global snippets.
+// checkSnippets reports the directives of the global snippets that headgate cannot translate.
 func (r *reading) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
@@ -102,6 +108,7 @@ func (r *reading) checkSnippets() {
 	}
 }
 
+// suggestKey returns a "did you mean" hint for a misspelt key, or "".
 func (r *reading) nearest(name string) string {
 	const slip = 2
 	names := slices.Sorted(maps.Keys(r.keys))
@@ -112,7 +119,7 @@ func (r *reading) nearest(name string) string {
 	return ""
 }
 
-// directivesOf names what is lost with a snippet that has no effect.
+// describeDroppedDirectives lists the directives of main-snippet or stream-snippet, which headgate ignores, for a warning.
 func directivesOf(key, value string) string {
 	if key != "main-snippet" && key != "stream-snippet" {
 		return ""

@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// applyClasses reads the ConfigMap of each class that has its own. It runs after the common ConfigMap has been applied.
+// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. It runs after the common ConfigMap has been
+// applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
 func (r *reading) applyClasses(last map[string]Kept, verify Verify) {
 	var classes []*classReading
 	for i, class := range r.file.IngressClasses {
@@ -34,11 +35,11 @@ func (r *reading) applyClasses(last map[string]Kept, verify Verify) {
 		r.Kept.Classes[own.name] = own.Kept
 		r.AppliedToClass[own.name] = own.Applied
 		r.Problems = append(r.Problems, own.Problems...)
-		if r.Unknown == "" {
+		if r.Unknown == "" { // report the first ConfigMap that has never been read
 			r.Unknown = own.Unknown
 			r.UnknownConfigMap = own.UnknownConfigMap
 		}
-		// nginx has one set of block lists. Dropping those of a class would admit the clients that it refuses.
+		// nginx has only global block lists, so merge the lists of all classes. Dropping a list would admit clients that should be blocked.
 		block := &r.Config.Block
 		block.CIDRs = union(block.CIDRs, own.Config.Block.CIDRs)
 		block.UserAgents = union(block.UserAgents, own.Config.Block.UserAgents)
@@ -46,17 +47,18 @@ func (r *reading) applyClasses(last map[string]Kept, verify Verify) {
 	}
 }
 
-// classReading is the reading of the ConfigMap of one class.
+// classApplier applies the ConfigMap of one class.
 type classReading struct {
 	reading
 	name string
 }
 
-// reportConflicts reports each setting that nginx has only once, and for which the class asks another value than the one in force.
-// That includes a value that the class's ConfigMap leaves at its default while the common one changes it.
+// reportConflicts warns about each setting that is global in nginx, but differs between the class and the common configuration.
+// That includes a setting that only the common ConfigMap changes.
 func (r *classReading) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
 	names := slices.Sorted(maps.Keys(r.keys))
+	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
 	isWritten := func(name string) bool { _, has := r.Kept.Values[name]; return has }
 	written := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isWritten(name) })
 	for _, name := range slices.Concat(written, slices.DeleteFunc(names, isWritten)) {
@@ -96,7 +98,7 @@ func isBlockList(setting string) bool {
 	return slices.Contains([]string{"block.cidrs", "block.userAgents", "block.referers"}, setting)
 }
 
-// union appends the entries that a list lacks, without changing that list.
+// union returns list plus the entries of more that it lacks. It does not modify list's backing array.
 func union[T comparable](list, more []T) []T {
 	has := make(map[T]bool, len(list))
 	for _, entry := range list {

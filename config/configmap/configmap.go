@@ -1,6 +1,7 @@
-// Package configmap applies the ConfigMap of ingress-nginx wherever headgate's own configuration does not set a value. Keys lists all
-// ConfigMap keys: each one maps to keys of headgate.yaml, or explains why it has no effect. The daemon and the commands call Apply to
-// get the effective settings. The only I/O is the file of last good values.
+// Package configmap applies the settings of an ingress-nginx ConfigMap to headgate's configuration. A value in headgate.yaml ("the
+// file") always takes precedence. Keys lists all ConfigMap keys, each with the settings that it maps to, or with the reason why it has
+// no effect.
+// The daemon and the commands call Apply to get the effective configuration. The only I/O is storing the last good values.
 package configmap
 
 import (
@@ -14,25 +15,27 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Result is the effective configuration, and how it came about.
+// Result is the effective configuration, with the problems that were found in the ConfigMaps.
 type Result struct {
 	Config config.Config
-	Kept   Kept
-	// Applied are the keys of the ConfigMap that are in force, sorted.
+	Kept   Kept // the last good values, to store and to pass to the next Apply
+	// Applied lists the ConfigMap keys that are in effect, sorted.
 	Applied  []string
 	Problems []problem.Problem
-	// AppliedToClass has the same for each class with a ConfigMap of its own.
+	// AppliedToClass is like Applied, for each Ingress class that has its own ConfigMap.
 	AppliedToClass map[string][]string
-	// Unknown says why UnknownConfigMap is missing or unreadable, if it was never read: restrictions may be missing from Config.
+	// UnknownConfigMap names a ConfigMap that is missing or unreadable, and has never been read. Unknown gives the reason.
+	// Config may then lack access restrictions.
 	Unknown, UnknownConfigMap string
 
-	object problem.Object
+	object problem.Object // the ConfigMap to which problems are attributed
 }
 
-// Verify says why the proxy would refuse a configuration.
+// Verify returns an error if nginx would reject a configuration.
 type Verify func(config.Config) error
 
-// VerifyTLS calls try only for new TLS settings: their names are all that nginx knows better than the configuration's own check.
+// VerifyTLS wraps try so that it runs only if the ciphers or curves have changed. They are the only settings that headgate cannot
+// validate without nginx.
 func VerifyTLS(accepted config.TLS, try Verify) Verify {
 	return func(c config.Config) error {
 		if c.TLS.Ciphers == accepted.Ciphers && c.TLS.Curves == accepted.Curves {
@@ -46,8 +49,8 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 	}
 }
 
-// Apply lays the ConfigMap in s under file. A wrong value is replaced by the one in last, and so is a ConfigMap that is missing or
-// cannot be read. verify may be nil.
+// Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its last good value from last.
+// If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
 func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
 	r := &reading{file: file, snapshot: s, last: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
 	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
@@ -57,10 +60,10 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 	return r.Result
 }
 
-// apply reads one ConfigMap, which is written as namespace/name. With "", the result is the file.
+// apply applies the ConfigMap "namespace/name". If configMap is "", the result is the unchanged file.
 func (r *reading) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
-	if r.last.ConfigMap != name.String() {
+	if r.last.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
 		r.last = Kept{servedWithout: r.last.servedWithout}
 	}
 	r.last.Classes = nil
@@ -71,7 +74,7 @@ func (r *reading) apply(configMap string, verify Verify) {
 	}
 }
 
-// Restore gives the configuration that Apply gave, before any source has been read.
+// Restore rebuilds the result of the last Apply from the stored values. It is used at startup, before the cluster has been read.
 func Restore(file config.Config, kept Kept) Result {
 	r := Apply(file, &snapshot.Snapshot{}, kept, nil)
 	r.Problems = nil
@@ -79,8 +82,8 @@ func Restore(file config.Config, kept Kept) Result {
 	return r
 }
 
-// Inputs returns a snapshot with only what Apply reads of s, and the names of the ConfigMaps that it looks for, sorted.
-// It uses only the keys compat and ingressClasses of the file.
+// Inputs returns the subset of s that Apply reads, and the sorted names of the ConfigMaps that Apply looks for.
+// It uses only the sections compat and ingressClasses of the file.
 func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []snapshot.Key) {
 	wanted := file.ConfigMaps()
 	settings := file.SettingsConfigMaps()
@@ -90,6 +93,7 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 		if found == nil {
 			continue
 		}
+		// The values of these two keys are the names of further ConfigMaps.
 		for _, key := range []string{addHeaders, proxySetHeaders} {
 			if named, ok := config.ParseKey(strings.TrimSpace(found.Data[key])); ok {
 				wanted = append(wanted, named)
@@ -112,14 +116,14 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 	return inputs, wanted
 }
 
-// reading is one Apply.
+// reading holds the state for applying one ConfigMap.
 type reading struct {
 	Result
 	file     config.Config
 	snapshot *snapshot.Snapshot
-	last     Kept
-	keys     map[string]Key
-	// namedBy is the key of the file that names the ConfigMap.
+	last     Kept           // the last good values
+	keys     map[string]Key // all known ConfigMap keys
+	// namedBy is the key of headgate.yaml that names the ConfigMap, for messages.
 	namedBy string
 }
 
@@ -144,7 +148,8 @@ func (r *reading) read(name snapshot.Key, verify Verify) {
 	r.checkSnippets()
 }
 
-// withDraft adds the restrictions of a manifest that has a mistake to those of its last good version.
+// withDraftRestrictions returns the ConfigMap's data. If its newest manifest is invalid, found is the last good version and Draft is
+// the invalid version. The draft's access restrictions still apply, so that a typo cannot suppress a new restriction.
 func (r *reading) withDraft(found *snapshot.ConfigMap) map[string]string {
 	draft, has := found.Draft.(*snapshot.ConfigMap)
 	if !has {
@@ -159,7 +164,8 @@ func (r *reading) withDraft(found *snapshot.ConfigMap) map[string]string {
 	return data
 }
 
-// without goes on with the last good values. placeholder is nil if the source has no such ConfigMap.
+// fallBackToLastGood uses the last good values for a missing or unreadable ConfigMap, and reports the problem.
+// placeholder is nil if the source has no such ConfigMap.
 func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	r.Kept = r.last
 	unreadable := ""
@@ -190,7 +196,7 @@ func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	}
 }
 
-// take checks one entry, and keeps it or its substitute.
+// acceptEntry validates one entry of the ConfigMap, and stores its value or a substitute in r.Kept.
 func (r *reading) take(name, value string) {
 	key, known := r.keys[name]
 	switch {
@@ -210,6 +216,7 @@ func (r *reading) take(name, value string) {
 	if err == nil {
 		err = key.check(value)
 	}
+	// Treat a snippet that would make all paths fail closed as invalid, if there is a harmless previous version to use instead.
 	if last, found := r.last.Values[name]; err == nil && found && closesEverything(name, last, r.last.Values) == nil {
 		err = closesEverything(name, value, r.Kept.Values)
 	}
@@ -220,7 +227,8 @@ func (r *reading) take(name, value string) {
 	r.Kept.Values[name] = value
 }
 
-// substitute replaces a wrong value by the last good one. A restriction that has none restricts as much as can be read of it.
+// substitute replaces an invalid value by its last good value, and reports the problem. Without a last good value, an ordinary key
+// gets its default. But an access restriction is not simply dropped: authentication fails closed, and a list keeps its valid entries.
 func (r *reading) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies"
@@ -243,7 +251,8 @@ func (r *reading) substitute(key Key, value string, err error, check func(string
 	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, meanwhile)
 }
 
-// verify replaces the values that only the proxy can find fault with, such as an unknown cipher.
+// replaceRejectedValues handles values that only nginx can reject, such as an unknown cipher.
+// If nginx accepts the file but not the combined configuration, it adds the values one by one to find the faulty ones.
 func (r *reading) verify(verify Verify) {
 	if verify(r.overlay(r.Kept)) == nil || verify(r.file) != nil {
 		return
@@ -264,7 +273,7 @@ func (r *reading) verify(verify Verify) {
 	}
 	for name, value := range asked {
 		if _, kept := r.Kept.Values[name]; !kept && isGlobalSnippet(name) {
-			r.Kept.Values[name] = value // without it, its restrictions would be lifted
+			r.Kept.Values[name] = value // dropping a snippet would also drop its access restrictions
 		}
 	}
 }
@@ -273,12 +282,13 @@ func isGlobalSnippet(key string) bool {
 	return key == "http-snippet" || key == "server-snippet" || key == "location-snippet"
 }
 
-// overlay sets what the file leaves open.
+// overlay returns the file's configuration, with the ConfigMap values applied to all settings that the file does not set.
 func (r *reading) overlay(k Kept) config.Config {
 	c, values := r.file, withImplied(k.Values, r.file)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		_ = r.keys[name].set(&c, values, r.file.Chosen) // they were checked
+		_ = r.keys[name].set(&c, values, r.file.Chosen) // the values were validated earlier
 	}
+	// Global authentication fails closed if one of its keys is invalid.
 	for _, name := range k.Broken {
 		if key := r.keys[name]; key.guard == authentication && !r.file.Chosen(key.Settings[0]) {
 			c.GlobalAuth.Closed = c.GlobalAuth.Closed || c.GlobalAuth.URL != "" || name == globalAuthURL

@@ -10,15 +10,16 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Kept is what outlasts an outage of the API server and a restart. It is never changed once Apply has returned it.
+// Kept holds the last good values of an ingress-nginx ConfigMap. The daemon stores it on disk, so that the values survive an outage of
+// the API server and a restart. It is never modified after Apply has returned it.
 type Kept struct {
-	// ConfigMap is the one that the values are from; "" if it was never read.
+	// ConfigMap is the "namespace/name" of the ConfigMap, or "" if it has never been read.
 	ConfigMap string `json:"configMap,omitempty"`
-	// Values are those in force, of the keys that have an effect.
+	// Values has the accepted values of the keys that headgate supports.
 	Values map[string]string `json:"values,omitempty"`
-	// Broken are the restrictions that have a wrong value and no last good one.
+	// Broken lists the access control keys that have an invalid value and no last good value.
 	Broken []string `json:"broken,omitempty"`
-	// Classes has the same for the ConfigMap of each class, by the name of the class.
+	// Classes has the values of each Ingress class that has its own ConfigMap, by class name.
 	Classes map[string]Kept `json:"classes,omitempty"`
 	// Ports are the ConfigMaps of TCP and UDP services, as they were last read.
 	Ports []*snapshot.ConfigMap `json:"ports,omitempty"`
@@ -27,10 +28,10 @@ type Kept struct {
 	servedWithout bool
 }
 
-// File is where a daemon keeps its Kept.
+// File returns the path at which the daemon stores the last good values.
 func File(stateDir string) string { return filepath.Join(stateDir, "configmap.json") }
 
-// Load reads what the daemon of c has saved. No file means nothing.
+// Load reads the stored values from c.StateDir. It returns the zero value if there is no file, or if c names no ConfigMap.
 func Load(c config.Config) (Kept, error) {
 	if len(c.ConfigMaps()) == 0 {
 		return Kept{}, nil
@@ -50,10 +51,10 @@ func Load(c config.Config) (Kept, error) {
 	return k, nil
 }
 
-// Save replaces the file.
+// Save stores k in the state directory.
 func (k Kept) Save(stateDir string) error { return statefile.Save(File(stateDir), k, 0o640) }
 
-// Complete returns s with the kept ConfigMaps of ports in place of those that cannot be read.
+// Complete returns a snapshot in which each unreadable ConfigMap of TCP or UDP ports is replaced by its last good version.
 func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 	for _, kept := range k.Ports {
 		if found := s.ConfigMap(kept.Key); found != nil && found.Unreadable != "" {
@@ -66,7 +67,8 @@ func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return s
 }
 
-// keepPorts notes the ConfigMaps of ports, and reports those that are served from last.
+// keepPorts records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from last and
+// reports a problem.
 func (r *reading) keepPorts(last []*snapshot.ConfigMap) {
 	completed := Kept{Ports: last}.Complete(r.snapshot)
 	r.Kept.Ports = nil
