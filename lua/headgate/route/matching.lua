@@ -2,8 +2,16 @@
 -- matching rule: a.example.com, then *.example.com, then *.com, then the catch-all host, whose name is "".
 --
 -- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins.
--- host.exact, host.prefix and host.regex index those positions by path. A rule's `holds` function tests its other conditions, such as
--- headers. A host is "broken" if it exists but could not be loaded. `stamp` identifies the version of the configuration.
+-- matching/hosts.lua builds it, and adds these fields:
+--   exact, prefix  map a path to the position of its first rule
+--   lengths        the lengths of the prefixes, the longest first
+--   root           the position of the first rule for the prefix "/"
+--   same_path      maps the position of such a first rule to the positions of the other rules for that path
+--   regex          a list of { pattern, position }
+--
+-- A rule's `holds` function, if any, tests its other conditions, such as headers. A host is "broken" if it exists but could not be
+-- loaded. `stamp` identifies the version of the configuration. A path may be a span of nginx's memory instead of a Lua string,
+-- so look_up(table, path) stands in for table[path].
 local look_up = require("headgate.ffi.span").look_up
 local regexes = require "headgate.route.regexes"
 local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
@@ -28,9 +36,13 @@ local MAX_NAME_BYTES = 253
 --   sessions  picks the backend of a sticky session; see upstream/affinity/sessions.lua
 function _M.new(deps)
     return setmetatable({
-        hosts = deps.hosts, re_find = deps.re_find, path_find = deps.re_find, get = deps.get, args = deps.args,
-        random = deps.random, sessions = deps.sessions, names = {}, count = 0, stamp = 0,
-        -- State of the current request, for conditions.lua. Matching never yields.
+        hosts = deps.hosts, get = deps.get, args = deps.args, random = deps.random, sessions = deps.sessions,
+        -- Path regexes have their own field, so that router.lua can replace the function for them alone.
+        re_find = deps.re_find, path_find = deps.re_find,
+        -- The cache of host(): names[listener][hostname], its number of entries, and the version for which it is valid.
+        names = {}, count = 0, stamp = 0,
+        -- Scratch state of the current request: the last header that a condition has read and its value, the parsed query, and the
+        -- message of an error. Requests can share it, because no other request runs during a match.
         header = false, value = false, query = false, failure = false,
     }, mt)
 end
@@ -48,15 +60,17 @@ local function find_wildcard_host(self, listener, name, from)
     return self.hosts:get("/" .. listener, self.stamp)
 end
 
-local function lookup(self, listener, name, stamp)
+local function find_and_cache_host(self, listener, name, stamp)
     if self.stamp ~= stamp or self.count >= MAX_NAMES then
         self.names, self.count, self.stamp = {}, 0, stamp
     end
     if #name > MAX_NAME_BYTES then
+        -- The name is too long to be a hostname, but a wildcard can still match its end. Do not cache it.
         return find_wildcard_host(self, listener, name, #name - MAX_NAME_BYTES + 1)
     end
     local host, broken = self.hosts:get(name .. "/" .. listener, stamp)
     if not host and not broken then
+        -- Start at byte 2, because a wildcard stands for at least one character.
         host, broken = find_wildcard_host(self, listener, name, 2)
     end
     if host then
@@ -74,15 +88,16 @@ function _M:host(listener, name, stamp)
     if host then
         return host
     end
-    return lookup(self, listener, name, stamp)
+    return find_and_cache_host(self, listener, name, stamp)
 end
 
---- The next less specific host.
+--- Return the next less specific host, and whether it is broken. The result is cached in the host until the configuration changes.
 local function next_wider_host(self, host)
-    if host.wider_at ~= self.stamp and host.name ~= "" then
+    if host.wider_stamp ~= self.stamp and host.name ~= "" then
+        -- Skip the "*." of a wildcard host, or the search would find that same host again. Otherwise skip one character.
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
         host.wider, host.wider_broken = find_wildcard_host(self, host.listener, host.name, from)
-        host.wider_at = self.stamp
+        host.wider_stamp = self.stamp
     end
     return host.wider, host.wider_broken
 end
@@ -103,12 +118,13 @@ local function first_matching(self, host, position)
     return nil
 end
 
+-- Return the position of the rule with the longest matching prefix. A prefix matches whole segments: "/a" matches "/a/b", not "/ab".
 local function match_prefix(self, host, path)
-    local length, lengths = #path, host.lengths
+    local path_length, lengths = #path, host.lengths
     for i = 1, #lengths do
-        local n = lengths[i]
-        if n == length or n < length and path:byte(n + 1) == SLASH then
-            local position = first_matching(self, host, look_up(host.prefix, path:sub(1, n)))
+        local prefix_length = lengths[i]
+        if prefix_length == path_length or prefix_length < path_length and path:byte(prefix_length + 1) == SLASH then
+            local position = first_matching(self, host, look_up(host.prefix, path:sub(1, prefix_length)))
             if position then
                 return position
             end
@@ -118,19 +134,20 @@ local function match_prefix(self, host, path)
 end
 
 --- Return the position of the first matching regex rule that precedes position `best`, or else `best`.
--- Each entry of host.regex is { pattern, position }.
 local function match_regex(self, host, path, best)
+    -- A host with many regexes has an index, which skips the regexes that cannot match. Without an index, try each in turn.
     local list, index = host.regex, host.index
-    local lists = index and regexes.begin(index, path)
+    local search = index and regexes.begin(index, path)
     for i = 1, #list do
-        local n = not index and i or regexes.next(lists, path, self.path_find, REGEX_OPTIONS)
-        local regex = n and list[n]
+        local candidate = not index and i or regexes.next(search, path, self.path_find, REGEX_OPTIONS)
+        local regex = candidate and list[candidate]
         if not regex or best and regex[2] > best then
             break
         end
         local found, _, err = self.path_find(path, regex[1], REGEX_OPTIONS)
         self.failure = self.failure or err
         local holds = host[regex[2]].holds
+        -- An error also ends the search. The caller discards the result, because self.failure is set.
         if err or found and (not holds or holds(self)) then
             return regex[2]
         end
@@ -138,7 +155,7 @@ local function match_regex(self, host, path, best)
     return best
 end
 
---- Does a rule without a regex match a path?
+--- Report whether a rule without a regex matches a path. Unlike "prefix", the type "beginning" may end in the middle of a segment.
 local function covers(rule, path)
     local n = #rule.path
     return path:sub(1, n) == rule.path and (n == #path or rule.type == "beginning"
@@ -146,7 +163,8 @@ local function covers(rule, path)
 end
 _M.covers = covers
 
---- Find a placeholder for an invalid rule (model.Match.Vague in Go) that may have been meant to match this request.
+--- Find a placeholder that applies to this request. A placeholder stands for an invalid rule, and rejects the requests that the rule
+-- may have been meant to match. host.vague lists the positions of the placeholders.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
 -- @tparam number|nil position the position of the winner, if it belongs to this host
 local function find_placeholder(self, host, path, winner, position)
@@ -166,7 +184,7 @@ end
 
 --- Return a rule for a path that a filter serves itself (own_paths.lua). This is needed only for wider hosts, because
 -- the router has already checked the most specific host.
-local function own_rule(host, path)
+local function find_filter_path_rule(host, path)
     local position = look_up(host.paths.exact, path)
     return position and { type = "exact", path = path, route = host[position] }
 end
@@ -183,10 +201,10 @@ local function best_position(self, host, path)
     return position
 end
 
-local UNREADABLE = "the rules of a less specific host name cannot be read"
+local BROKEN_HOST_ERROR = "the rules of a less specific host name cannot be read"
 
 --- Return the shortest of the sorted prefixes that matches the path, or nil.
-local function prefix_of(prefixes, path)
+local function find_matching_prefix(prefixes, path)
     for i = 1, #prefixes do
         local n = #prefixes[i]
         if (n == #path or path:byte(n + 1) == SLASH) and path:sub(1, n) == prefixes[i] then
@@ -196,37 +214,40 @@ local function prefix_of(prefixes, path)
     return nil
 end
 
---- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as
--- "/pay" (model.Route.Yields). Their rules go first, even on a less specific host name.
+--- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as "/pay".
+-- rule.yields lists these paths. The other namespaces' rules for them go first, even on a less specific hostname.
 -- @treturn table|nil the rule that overrides `rule`
 local function delegated_rule(self, host, path, rule)
     local wider_host, broken = next_wider_host(self, host)
-    local prefix = (wider_host or broken) and prefix_of(rule.yields, path)
+    local prefix = (wider_host or broken) and find_matching_prefix(rule.yields, path)
     while prefix and wider_host do
         local position = best_position(self, wider_host, path)
         local found = position and wider_host[position]
+        -- Accept a rule of another namespace, unless it is a prefix that is shorter than the delegated path.
         if found and found.namespace ~= rule.namespace
             and (found.type ~= "prefix" or #found.path >= #prefix) then
+            -- That rule may in turn be overridden by a further delegation, or by a placeholder.
             return found.yields and delegated_rule(self, wider_host, path, found)
                 or wider_host.vague and find_placeholder(self, wider_host, path, found, position) or found
         end
         wider_host, broken = next_wider_host(self, wider_host)
     end
     if prefix and broken then
-        self.failure = UNREADABLE
+        self.failure = BROKEN_HOST_ERROR
     end
     return nil
 end
 
+-- Return the winning rule of the host, or else of a less specific host. A delegation or a placeholder may override it.
 local function find_rule(self, host, path)
     local position = best_position(self, host, path)
     local rule = position and host[position]
     if not rule then
         local wider_host, broken = next_wider_host(self, host)
         if broken then
-            self.failure = UNREADABLE
+            self.failure = BROKEN_HOST_ERROR
         end
-        rule = wider_host and (wider_host.paths.exact and own_rule(wider_host, path)
+        rule = wider_host and (wider_host.paths.exact and find_filter_path_rule(wider_host, path)
             or find_rule(self, wider_host, path))
     elseif rule.yields then
         local delegated = delegated_rule(self, host, path, rule)
@@ -263,6 +284,7 @@ end
 -- @tparam table host a result of host()
 -- @return the route, or nil; nil, because there are no captures; and an error message if matching has failed
 function _M:match(host, path)
+    -- Fast path: host.only is set if every request of the host goes to that one route.
     if host.only then
         return host.only
     end
@@ -270,6 +292,8 @@ function _M:match(host, path)
     if not rule then
         return nil, nil, err
     end
+    -- A rule has either one route, or several weighted routes (variants). Among variants, an existing sticky session decides
+    -- (rule.persistent). Otherwise the choice is random, by the cumulative weights in rule.bounds.
     return rule.route or rule.persistent and self.sessions.variant(rule.variants)
         or split.pick(rule.variants, rule.bounds, self.random)
 end

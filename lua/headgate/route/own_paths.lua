@@ -16,6 +16,7 @@ for _, filter in ipairs(filter_list) do
     FILTERS[#FILTERS + 1] = filter.handler.paths and filter or nil
 end
 
+-- Append the own paths of a route's filters (route.steps) to `found`. The list is created on first use, because it is rarely needed.
 local function collect_own_paths(found, route)
     for _, filter in ipairs(FILTERS) do
         local conf = route.steps[filter.name]
@@ -33,6 +34,7 @@ end
 local function search_routes(entries)
     local found
     for _, entry in ipairs(entries) do
+        -- An entry is a Gateway API rule with several weighted routes (variants), a rule with one route, or itself a route.
         for i = 1, entry.variants and #entry.variants or 1 do
             local route = entry.variants and entry.variants[i] or entry.route or entry
             found = route.steps and collect_own_paths(found, route) or found
@@ -62,12 +64,14 @@ local function copy(fields)
     return result
 end
 
+-- Register the own paths as exact paths. host.paths.exact maps a path to the key under which the host table holds its route.
 local function add_paths(host, found)
     local paths = copy(host.paths) -- several hosts may share this table
     host.paths, paths.exact = paths, copy(paths.exact)
     for _, owner in ipairs(found) do
         local route_key, route = "own " .. owner.filter, owner.route
         host[route_key] = host[route_key] or {
+            -- Any value in `unavailable` takes requests off the router's fast path, which would forward them to a backend.
             unavailable = "own", checks = CHECKS, own = owner.filter, routes = {},
             label = route.label, source = route.source, redirect = route.to_https,
         }

@@ -18,22 +18,25 @@ end
 
 --- @treturn string|nil why the route cannot take the request
 local function why_unusable(route, r, path)
-    -- If the Service is missing, the route points to the default backend, whose 200 must not count as successful authentication.
+    -- route.steps holds the route's filters. If the Service is missing, the error_pages filter sends requests to the default backend,
+    -- whose 200 must not count as successful authentication.
     local pages = (route.steps or NONE).error_pages or NONE
     if route.unavailable == true or pages.missing or not (route.backend or route.backends) then
         return "has no backend"
     end
     for name, conf in pairs(route.steps or NONE) do
         local skippable = SKIPPABLE[name]
+        -- A function also gets the filter's settings on the client's route, to see whether the client has passed the same check.
         if skippable ~= true and not (skippable and skippable(conf, r.route.steps[name], path, r))
         then
             return "has the step " .. name .. " itself"
         end
     end
+    -- Subrequests support only plain HTTP/1.1 (no pool) and HTTPS with the default TLS settings.
     if route.pool and route.pool ~= "_https" then
         return "needs another protocol or TLS identity"
     end
-    if route.clients and not r:client_in(route.clients) then
+    if route.clients and not r:client_in(route.clients) then -- route.clients names the route's IP allow-list
         return "is closed to this client"
     end
 end
@@ -54,6 +57,7 @@ end
 function _M.find(deps, name, request, r, class)
     local ngx = deps.ngx
     local path, args = match(request.target, "^/?([^?]*)%??(.*)")
+    -- Decode the path. "+" is escaped first, because unescape_uri would turn it into a space.
     path = "/" .. ngx.unescape_uri((gsub(path, "%+", "%%2B")))
     if find(path .. "/", "/../", 1, true) then
         return nil, "its path contains .."
@@ -74,7 +78,7 @@ function _M.find(deps, name, request, r, class)
         query = rewrite.join_query(query or "", args)
         request.target = gsub(new_path, "[^/]+", ngx.escape_uri) .. (query == "" and "" or "?" .. query)
     end
-    if route.peerHost then
+    if route.peerHost then -- the Host header that is configured for the backend
         request.host = gsub(route.peerHost, "%$host", function() return name end)
     end
     request.tls = route.pool ~= nil

@@ -19,6 +19,7 @@ local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 --- Return the owner of annotation-style settings. An Ingress can override defaults such as globalAuth, so the route owns them.
 -- An HTTPRoute cannot override them, so the host's configuration owns them.
 local function owner_of_annotations(route)
+    -- route.made_by describes the object that defines the route. Its first element is the object's kind.
     local is_ingress = not route.made_by or route.made_by[1] == "Ingress"
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
@@ -27,6 +28,7 @@ end
 -- the outermost first, and the filter is built once for each owner's part of it.
 -- @treturn table list of { owner, conf, of_policy }
 local function split_by_owner(name, conf, route)
+    -- Settings that do not come from policies have a single owner.
     if not (conf.list and conf.list[1] and conf.list[1].policy) then
         local owner = ANNOTATION_FILTERS[name] and owner_of_annotations(route) or access.ROUTE
         return { { owner = owner, conf = conf } }
@@ -50,6 +52,7 @@ local function filters_of(kinds, route)
     local known = {}
     for _, kind in ipairs(kinds) do
         local conf = route.steps[kind.name]
+        -- A filter may consist of several modules. A module with a `part` runs only if the settings contain that field.
         if conf and (not kind.part or conf[kind.part]) then
             known[kind.name] = true
             for _, filter in ipairs(split_by_owner(kind.name, conf, route)) do
@@ -69,7 +72,9 @@ end
 --- Record the policies that have an `except` list. Every check of a policy carries the same list, so we keep only the first check.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
-        plan.excepting = plan.excepting or check.except and {}
+        if check.except and not plan.excepting then
+            plan.excepting = {}
+        end
         if check.except and not plan.excepting[check.policy] then
             plan.excepting[check.policy] = check
             plan.decide_exemptions = chain(plan.decide_exemptions, access.decide_exemption, check)
@@ -103,6 +108,7 @@ end
 function _M.build(kinds, route, odd_headers)
     local plan = { early = true }
     local filters = filters_of(kinds, route)
+    -- route.clients names the route's IP allow-list.
     local allow_list_owner = route.clients and owner_of_annotations(route)
     for _, filter in ipairs(filters) do
         local hooks = filter.hooks
@@ -110,12 +116,14 @@ function _M.build(kinds, route, odd_headers)
             add_exceptions(plan, filter.conf.list)
         end
         filter.conf = hooks.build and hooks.build(filter.conf, route, filter.owner) or filter.conf
+        -- With "satisfy: any", either the allow-list or authentication is enough, so the filter checks the list itself.
         if filter.conf.judges_clients then
-            allow_list_owner = nil -- "satisfy: any" combines the list with authentication
+            allow_list_owner = nil
         end
         plan.early = plan.early and hooks.early and hooks.early(filter.conf) or false
         for _, name in ipairs(HOOKS) do
             if hooks[name] then
+                -- chain returns a function(r) that calls the earlier hooks and then this hook, until a hook returns true.
                 plan[name] = chain(plan[name], hooks[name], filter.conf)
             end
         end

@@ -40,9 +40,14 @@ function _M.route(deps, old_host, path, route, captures)
         return route, captures
     end
     local old_route, old_captures = deps.router:match(old_host, path)
-    if not old_route or old_route.clients ~= route.clients or route.steps and not route.optional
-        or old_route.profile and not deps.profiles[old_route.profile]
-        or speaks_tls(route.pool) and not speaks_tls(old_route.pool) then
+    if not old_route then
+        return route, captures
+    end
+    local allow_list_differs = old_route.clients ~= route.clients
+    local has_mandatory_filters = route.steps and not route.optional
+    local lacks_old_profile = old_route.profile and not deps.profiles[old_route.profile]
+    local would_drop_tls = speaks_tls(route.pool) and not speaks_tls(old_route.pool)
+    if allow_list_differs or has_mandatory_filters or lacks_old_profile or would_drop_tls then
         return route, captures
     end
     return old_route, old_captures

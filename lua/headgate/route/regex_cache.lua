@@ -22,7 +22,9 @@ function _M.new(compile, clock)
         if not entry then
             entry, compiled_count = compile(pattern, options), compiled_count + 1
             if compiled_count >= max(MIN_NEW_PATTERNS, used_count * MIN_NEW_SHARE) and clock() - period_start >= PERIOD_MS then
-                recent, older, period_start, used_count, compiled_count = {}, recent, clock(), 0, 0
+                -- Start a new period. This drops the entries that are only in `older`.
+                older, recent = recent, {}
+                period_start, used_count, compiled_count = clock(), 0, 0
             end
         end
         recent[options] = recent[options] or {}

@@ -37,15 +37,19 @@ end
 
 --- Return the character class, such as "[a-z]", that starts at position `from`. Returns nil if there is none, or if it is unsupported.
 local function character_class(pattern, from)
+    -- Skip the "[", an optional "^", and an optional "]", which is a literal in that place.
     local position = match(pattern, "^%[%^?%]?()", from)
     while position do
+        -- Go to the next "]", "\" or "[". `special` is a POSIX class such as "[:alpha:]", or else the two bytes found there.
         position = find(pattern, "[]\\[]", position)
         local special = position and (match(pattern, "^%[:%^?%l+:%]", position) or sub(pattern, position, position + 1))
+        -- Give up if the class never ends, or at \Q, \E, \c, \p, \P, or a "[:", "[." or "[=" that is no POSIX class.
         if not position or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
             return nil
         elseif find(special, "^%]") then
             return sub(pattern, from, position)
         end
+        -- Skip a whole escape or POSIX class, or else the literal "[".
         position = position + ((find(special, "^\\") or #special > 2) and #special or 1)
     end
     return nil
@@ -57,7 +61,9 @@ end
 --   repeats   the highest number of repeats in one top-level alternative
 --   anchored  true if the pattern begins with "^" and has only one top-level alternative
 function _M.of(pattern)
+    -- depth is the nesting of groups. since_callout counts the plain items after the last callout.
     local parts, position, depth, since_callout = { CALLOUT }, 1, 0, 0
+    -- A "^" that is followed by a quantifier does not count as an anchor.
     local repeats, max_repeats, anchored = 0, 0, find(pattern, "^%^[^*+?{]") ~= nil
     while position <= #pattern do
         local opening = match_any(GROUP_OPENINGS, pattern, position)
@@ -67,19 +73,19 @@ function _M.of(pattern)
         end
         local quantifier = not opening and match_any(QUANTIFIERS, pattern, position + #item) or ""
         position = position + #item + #quantifier
-        local scans = find(quantifier, "^[*+{]") or find(item, REFERENCE)
-        repeats = repeats + (scans and 1 or 0)
+        local may_scan_subject = find(quantifier, "^[*+{]") or find(item, REFERENCE)
+        repeats = repeats + (may_scan_subject and 1 or 0)
         max_repeats = max(max_repeats, repeats)
         if opening then
             item, depth, since_callout = opening .. CALLOUT, depth + 1, 0
         elseif item == ")" then
-            depth, since_callout = depth - 1, MAX_PLAIN_ITEMS
+            depth, since_callout = depth - 1, MAX_PLAIN_ITEMS -- forces a callout before the next item
         elseif item == "|" then
             since_callout = 0
             if depth == 0 then
                 repeats, anchored = 0, false
             end
-        elseif scans or quantifier ~= "" or since_callout >= MAX_PLAIN_ITEMS then
+        elseif may_scan_subject or quantifier ~= "" or since_callout >= MAX_PLAIN_ITEMS then
             item, since_callout = CALLOUT .. item, 0
         else
             since_callout = since_callout + 1

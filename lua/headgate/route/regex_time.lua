@@ -12,7 +12,7 @@ local NO_MATCH, STOPPED = pcre.NO_MATCH, pcre.STOPPED
 local _M = {}
 
 -- We first measure wall-clock time, which is cheap to read but includes waiting for a CPU. After this long, we also measure CPU time.
-local SUSPECT_MS = 1
+local CPU_CLOCK_AFTER_MS = 1
 -- The budget of CPU time from then on. Even with an unwatched match at the start and at the end, the total stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
@@ -29,6 +29,7 @@ local SHORT_SUBJECT, MAX_COMPARED_BYTES = 256, 1500000
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
 --- Compute the match limit, which PCRE applies per starting position. In one step, each repeat may scan the whole subject.
+-- shape.repeats is the number of repeats. An anchored pattern, or the option "a", has only one starting position.
 local function match_limit(pattern, options, shape)
     local starts = (shape.anchored or find(options, "a", 1, true)) and 1 or SHORT_SUBJECT
     return floor(MAX_COMPARED_BYTES / (starts * ((shape.repeats + 1) * SHORT_SUBJECT + #pattern)))
@@ -47,57 +48,61 @@ end
 function _M.new(deps)
     local data_of, request_key, wall, cpu = deps.data, deps.place, deps.clocks.wall, deps.clocks.cpu
     -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
-    local request, elapsed, cpu_used = 0, 0, 0
+    local current_request, elapsed, cpu_used = 0, 0, 0
     -- The last readings of the clocks.
     local wall_read, cpu_read = 0, 0
 
-    local function start()
+    local function read_clocks()
         wall_read = wall()
-        if elapsed >= SUSPECT_MS then
+        if elapsed >= CPU_CLOCK_AFTER_MS then
             cpu_read = cpu()
         end
     end
 
     --- Count the time since the last reading.
     local function add_elapsed(now)
-        local suspect = elapsed >= SUSPECT_MS
+        local was_measuring_cpu = elapsed >= CPU_CLOCK_AFTER_MS
         elapsed, wall_read = elapsed + now - wall_read, now
-        if elapsed >= SUSPECT_MS then
+        if elapsed >= CPU_CLOCK_AFTER_MS then
             local before = cpu_read
             cpu_read = cpu()
-            cpu_used = cpu_used + (suspect and cpu_read - before or 0)
+            cpu_used = cpu_used + (was_measuring_cpu and cpu_read - before or 0)
         end
     end
 
-    local library = deps.pcre(function()
+    -- PCRE calls this function at each callout of a watched match. Returning false aborts the match.
+    local engine = deps.pcre(function()
         local now = wall()
-        if now - wall_read >= SUSPECT_MS then -- the CPU clock is a system call
+        if now - wall_read >= CPU_CLOCK_AFTER_MS then -- the CPU clock is a system call
             add_elapsed(now)
         end
         return cpu_used < MAX_CPU_MS
     end)
 
+    -- A cache entry holds up to two compiled forms of a pattern: `limited` has the low step limit, and `watched` has callouts.
+    -- A pattern that shape_of cannot analyze is always watched.
     -- Compiling is not counted: it happens once, and must not fail a request after a change.
-    local entry_of = cache.new(function(pattern, options)
+    local get_compiled = cache.new(function(pattern, options)
         local shape = shape_of(pattern)
         local limit = shape and match_limit(pattern, options, shape) or 0
         return {
             limited = limit > 0
-                and library.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options),
+                and engine.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options),
         }
     end, wall)
 
     local function compile_watched(entry, pattern, options)
         if not entry.watched and not entry.err then
             local shape = shape_of(pattern)
-            entry.watched, entry.err = library.compile(
+            -- shape.watched has callouts only where they are needed. Without it, the option "C" puts a callout before every item.
+            entry.watched, entry.err = engine.compile(
                 RECURSION_LIMIT .. (shape and shape.watched or pattern), shape and options or options .. "C")
         end
         return entry.watched
     end
 
     local function timed_run(run, regex, subject)
-        start()
+        read_clocks()
         local result = run(regex, data_of(subject), #subject)
         add_elapsed(wall())
         return result
@@ -107,20 +112,21 @@ function _M.new(deps)
 
     function self.run(subject, pattern, options)
         local key = request_key()
-        if request ~= key then
-            request, elapsed, cpu_used = key, 0, 0
+        if current_request ~= key then
+            current_request, elapsed, cpu_used = key, 0, 0
         elseif cpu_used >= MAX_CPU_MS then
             return nil, TOO_SLOW
         end
-        local entry = entry_of(pattern, options)
+        local entry = get_compiled(pattern, options)
         local regex = #subject <= SHORT_SUBJECT and entry.limited
-        local result = regex and timed_run(library.run, regex, subject)
+        local result = regex and timed_run(engine.run, regex, subject)
+        -- Results below NO_MATCH are errors, such as hitting the step limit. Then, or if there was no first try, run a watched match.
         if not result or result < NO_MATCH then
             regex = compile_watched(entry, pattern, options)
             if not regex then
                 return nil, entry.err
             end
-            result = timed_run(library.watch, regex, subject)
+            result = timed_run(engine.watch, regex, subject)
         end
         if result > 0 then
             return regex, result
@@ -131,7 +137,7 @@ function _M.new(deps)
     end
 
     function self.restart()
-        request = 0
+        current_request = 0
     end
 
     function self.timed(phase)

@@ -21,6 +21,7 @@ local JOINED_BYTES = 4000
 -- @tparam table regex { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }
 local function literal_prefix(regex)
     local prefix = sub(regex[1], 1, regex[3] or 0)
+    -- Remove a leading "(?-i)", and then the backslashes of escaped characters.
     prefix = gsub(gsub(prefix, "^%(%?%-i%)", ""), "\\(.)", "%1")
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
@@ -38,7 +39,7 @@ local function join_patterns(regexes, list)
     end
     for i, position in ipairs(list) do
         local regex = regexes[position]
-        if regex[4] ~= 1 then
+        if regex[4] ~= 1 then -- this regex may not be joined
             finish_group(i)
         else
             if #parts == _M.JOINED or bytes + #regex[1] > JOINED_BYTES then
@@ -53,12 +54,13 @@ local function join_patterns(regexes, list)
 end
 
 --- Make the index of a host's patterns.
--- @treturn table|nil `places` maps each prefix to the positions of its regexes, and `lengths` lists the prefix lengths; nil for few regexes
+-- @treturn table|nil nil for few regexes. `positions` maps each prefix to the positions of its regexes.
+--   `lengths` lists the lengths of the prefixes.
 function _M.index(regexes)
     if not regexes or #regexes <= _M.FEW then
         return nil
     end
-    local positions, lengths, known = {}, {}, {}
+    local positions, lengths, length_set = {}, {}, {}
     for i, regex in ipairs(regexes) do
         local prefix = literal_prefix(regex)
         local list = positions[prefix]
@@ -67,16 +69,16 @@ function _M.index(regexes)
             positions[prefix] = list
         end
         list[#list + 1] = i
-        known[#prefix] = true
+        length_set[#prefix] = true
     end
     for _, list in pairs(positions) do
         list.groups = join_patterns(regexes, list)
     end
-    for length in pairs(known) do
+    for length in pairs(length_set) do
         lengths[#lengths + 1] = length
     end
     sort(lengths)
-    return { places = positions, lengths = lengths }
+    return { positions = positions, lengths = lengths }
 end
 
 -- The candidate lists for the current path, and a cursor into each. Requests can share them, because matching never yields.
@@ -91,7 +93,7 @@ function _M.begin(index, path)
         if lengths[i] > length then
             break
         end
-        local list = index.places[sub(prefix, 1, lengths[i])]
+        local list = index.positions[sub(prefix, 1, lengths[i])]
         if list then
             list_count = list_count + 1
             lists[list_count], cursors[list_count] = list, 1
@@ -129,6 +131,7 @@ function _M.next(list_count, path, re_find, options)
         if not lowest then
             return nil
         end
+        -- If a group starts at this regex and its joined pattern does not match, skip the whole group.
         local group = lists[best_list].groups[cursors[best_list]]
         if not group or not rules_out(group, path, re_find, options) then
             cursors[best_list] = cursors[best_list] + 1

@@ -66,6 +66,7 @@ function _M.new(context, deps)
     local set = context.variables.set
     local read_path = context.variables.path
     local hsts = context.config.hsts
+    -- True if even an ordinary path must be checked for other interpretations (the setting guardLoosePaths).
     local loose_paths = context.config.loose_paths
     local state = context.state
     local router = context.router
@@ -84,7 +85,7 @@ function _M.new(context, deps)
     })
 
     local function set_uri(path)
-        ngx.req.set_uri(path, false, true)
+        ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
     --- Correct the Host that the backend receives. A host in an absolute request target overrides the Host header (RFC 9112
@@ -99,7 +100,9 @@ function _M.new(context, deps)
         end
     end
 
-    --- Respond to a request for which router:host() has found no host.
+    --- Respond to a request for which router:host() has found no host. The last three arguments are its further results:
+    -- whether the host exists but failed to load, the status with which a Gateway rejects the request, and, only on a Gateway's
+    -- port, the listener.
     local function serve_unknown_host(stamp, broken, reject_status, listener)
         if trace then
             trace(nil)
@@ -138,6 +141,7 @@ function _M.new(context, deps)
             deps.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
             return nil, nil, 503
         end
+        -- No rule matches. Use the host's fallback route if it has one, and otherwise the status.
         return router:rest(host), nil, 404
     end
 
@@ -167,19 +171,20 @@ function _M.new(context, deps)
         local host, broken, reject_status, listener = router:host(name, stamp)
         if not host then
             return serve_unknown_host(stamp, broken, reject_status, listener)
+        -- /healthz is also served on the catch-all Ingress host, whose name is "".
         elseif host.name == "" and not listener and serve_health_check(host) then
             return
         elseif misdirected and host.paths.passthrough and misdirected(get, name) then
             return respond(421, "misdirected")
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
-            set("headgate_secure", "1")
+            set("headgate_secure", "1") -- makes nginx.conf add Strict-Transport-Security
         end
         if host.login_stamp ~= stamp then
             look_for_login(host, stamp)
         end
 
-        -- Find the route.
+        -- Find the route. is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
         local path, is_plain_path = read_path()
         local route, captures, status = find_route(host, path)
         if not route then
@@ -191,11 +196,15 @@ function _M.new(context, deps)
 
         -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
         -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
+        -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.only).
         if not is_plain_path and host.listener and not host.only
             and has_dot_segments(get("request_uri", span.of), path) then
-            span.store(path, set_uri, get, "uri")
+            span.store(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
         end
-        -- Only an unusual hostname or path needs the expensive search for other interpretations.
+        -- The search for other interpretations of the URL is expensive, so it runs in only two cases:
+        --   1. A wildcard or catch-all host has matched an unusual hostname.
+        --   2. The path is suspicious, and another path of the host needs other checks than this route (ambiguity.possible).
+        --      If the route may rewrite with regex captures, any ".." is suspicious, because it could become a whole segment.
         local maybe_ambiguous = host.name ~= name and not is_plain_name(name)
             or (not is_plain_path or loose_paths or route.capturing and path:find("..", 1, true))
             and ambiguity.possible(host, route)

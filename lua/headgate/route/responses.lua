@@ -48,6 +48,7 @@ function _M.new(deps)
         if retry_after then
             ngx.header["Retry-After"] = retry_after
         end
+        -- r.intercepts is the set of statuses for which the route has custom error pages.
         if not body or r and r.intercepts and r.intercepts[status] then
             return ngx.exit(status) -- nginx's own page, or error_page
         end
@@ -57,7 +58,7 @@ function _M.new(deps)
     --- Respond with 503 because the backend cannot take the request. If the route has a cache, try only the cache instead.
     -- @treturn boolean true if a response was sent
     local function reject_unavailable(r, reason, retry_after)
-        if r and r.cache and not r.explaining then
+        if r and r.cache and not r.explaining then -- a dry run by `headgate explain` does not use the cache
             r.cache_only, r.retry_after = true, retry_after
             r.no_backend_reason = reason
             return false
@@ -69,6 +70,7 @@ function _M.new(deps)
     --- Redirect a request that came over http to https, unless its path is exempt.
     -- @treturn boolean true if a response was sent
     local function redirect_to_https(rule, name, path, scheme, stamp)
+        -- The scheme "forwarded" means that a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
         if (scheme == "forwarded" and get("headgate_scheme") or scheme) ~= "http" then
             return false
         end
@@ -76,6 +78,7 @@ function _M.new(deps)
         if redirect.exempt(path, settings.noTLSRedirect) then
             return false
         end
+        -- redirect.name returns nil for a hostname that is not fit for a Location header.
         local host = redirect.name(get("headgate_host") or "") or redirect.name(name)
         if not host then
             -- Fail closed. Otherwise a malformed Host header would get the page served without TLS.
@@ -91,6 +94,7 @@ function _M.new(deps)
     local function redirect_to_origin(route, captures, path)
         local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", get("args"))
+        -- Build the path with the percent-encoding that the client has used.
         local new_path = spelling.write(route.rewrite, captures, get("request_uri"), path, deps.re_find)
         send_redirect(route.origin .. new_path .. (query == "" and "" or "?" .. query), 302)
     end

@@ -5,6 +5,8 @@ local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 
 local find = string.find
+-- A span points into nginx's memory, which avoids copying long texts into Lua strings.
+-- store(text, setter, get, variable) has the effect of setter(text), but also accepts a span.
 local as_span = span.of
 local store = span.store
 
@@ -21,7 +23,7 @@ function _M.new(deps)
     local get = deps.get
 
     local function set_uri(path)
-        ngx.req.set_uri(path, false, true)
+        ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
     --- Rewrite the path and query. Normally nginx encodes the new path, and the result is nil. If nginx would lose the client's
@@ -40,6 +42,7 @@ function _M.new(deps)
             return nil
         end
         local target = get("request_uri", as_span)
+        -- Build the new path with the client's percent-encoding. The result is nil if nginx's own encoding will do.
         local encoded_target = spelling.keep(route.rewrite, captures, target, path, deps.re_find)
         if not encoded_target then
             return nil

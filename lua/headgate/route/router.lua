@@ -5,10 +5,25 @@
 -- match, the longest prefix, and then the regexes in order. Paths that are older than a host's regexes ("elder" in the JSON) keep
 -- their requests, unless a regex has a longer literal prefix. User input is only compared or compiled as a regex, never run as code.
 --
--- A host is an array of routes. host.paths maps each path to the position of its route in that array.
+-- Builds virtual hosts from the daemon's JSON, and finds the route of a request. This module matches Ingress hosts itself,
+-- and delegates Gateway API hosts to matching.lua.
+--
+-- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
+-- match, the longest prefix, and then the regexes in order. User input is only compared or compiled as a regex, never run as code.
+--
+-- A host is an array of routes. host.paths leads from a path to a position in that array:
+--   exact, prefix  map a path to the position of its route
+--   lengths        the lengths of the prefixes, the longest first
+--   regex          a list of { pattern, position }
+--   index          for many regexes, an index that skips those that cannot match (regexes.lua)
+--   elder          exact, prefix and lengths for the paths that are older than the host's regexes. They keep their requests, unless
+--                  a regex has a longer literal prefix. elder.under lists the literal prefix of each regex.
+--   rules          set on a Gateway API host
+--
+-- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
 local class_hosts = require("headgate.route.class").hosts
-local closings = require "headgate.route.protection.deny_prefixes"
+local deny_prefixes = require "headgate.route.protection.deny_prefixes"
 local metrics = require "headgate.telemetry.metrics"
 local matching = require "headgate.route.matching"
 local regexes = require "headgate.route.regexes"
@@ -43,12 +58,12 @@ local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 local function unwrap_route(pushed)
     local guarded = pushed.guarded or pushed.stepped
     if not guarded then
-        pushed.capturing = pushed.rewrite and true
+        pushed.capturing = pushed.rewrite and true -- the route needs the captures of its regex
         return pushed
     end
     guarded.source, guarded.unavailable = pushed.source, "guarded"
     guarded.capturing = (guarded.rewrite or guarded.steps) and true
-    guarded.made_by = guarded.steps and pushed.source
+    guarded.made_by = guarded.steps and pushed.source -- filters need to know their object, and compact_route drops `source`
     if guarded.steps and guarded.redirect then
         -- Some filters run before the redirect, so filters.lua sends it.
         guarded.to_https, guarded.redirect = guarded.redirect, nil
@@ -60,12 +75,13 @@ end
 local function prepare(pushed)
     local route = unwrap_route(pushed)
     if pushed.closings then
-        route.closings = closings.build(pushed.closings)
+        route.closings = deny_prefixes.build(pushed.closings)
         route.unavailable = route.unavailable or "guarded"
     end
+    -- Summarize the route's access checks, so that they can be compared with the checks of other routes.
     route.checks = route.unavailable == "guarded" and checks.build(route) or nil
     if #(route.backends or NONE) > 1 then
-        route.bounds = split.bounds(#route.backends, route.weights)
+        route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights
     end
     return route
 end
@@ -102,7 +118,7 @@ function _M.build_whole_route(_, pushed)
     return route
 end
 
-local function equal(a, b)
+local function routes_equal(a, b)
     if a.label ~= b.label or a.backend ~= b.backend or a.backends or b.backends then
         return false
     end
@@ -121,7 +137,7 @@ local MAX_COMPARED = 32
 --- @treturn number|nil the position of an equal route in a list
 local function find_equal(routes, route)
     for i = #routes, max(1, #routes - MAX_COMPARED + 1), -1 do
-        if equal(routes[i], route) then
+        if routes_equal(routes[i], route) then
             return i
         end
     end
@@ -154,8 +170,8 @@ local function renumber(decoded, positions)
             paths[path] = positions[n] or error("a path names a route that is missing")
         end
     end
-    for _, r in ipairs(decoded.regex or NONE) do
-        r[2] = positions[r[2]] or error("a regex names a route that is missing")
+    for _, regex in ipairs(decoded.regex or NONE) do
+        regex[2] = positions[regex[2]] or error("a regex names a route that is missing")
     end
 end
 
@@ -175,7 +191,7 @@ local function build_paths(decoded, build)
 end
 
 -- Hosts with equal paths share one index. Most hosts have only "/", or were created from the same template.
-local known_paths = setmetatable({}, { __mode = "v" })
+local known_paths = setmetatable({}, { __mode = "v" }) -- weak values, so that unused indexes are collected
 -- Larger indexes are not shared, because they are rarely equal.
 local MAX_SHARED_PATHS = 32
 
@@ -186,6 +202,7 @@ local function sharing_key(decoded)
     if decoded.regex or decoded.passthrough or rest.stepped then
         return nil
     end
+    -- The letters stand for the fallback route's Redirect, Exact paths, Prefixes, and Strict-Transport-Security.
     local parts, redirect = {}, rest.redirect
     if redirect then
         parts[1] = "R" .. redirect.status .. (redirect.keepSlash and "/" or "") .. (redirect.withPort and ":" or "")
@@ -203,10 +220,10 @@ local function sharing_key(decoded)
 end
 
 local function shared_paths(decoded)
-    local name = sharing_key(decoded)
-    local paths = name and known_paths[name] or build_paths(decoded, _M.build_route)
-    if name then
-        known_paths[name] = paths
+    local key = sharing_key(decoded)
+    local paths = key and known_paths[key] or build_paths(decoded, _M.build_route)
+    if key then
+        known_paths[key] = paths
     end
     return paths
 end
@@ -243,6 +260,7 @@ end
 function _M.new(deps)
     return setmetatable({
         hosts = deps.hosts, re_find = deps.re_find, re_match = deps.re_match,
+        -- young, old and count are the cache of hostnames (see cache_host). classes caches the results of in_class().
         young = {}, old = {}, count = 0, rules = matching.new(deps), classes = {},
     }, mt)
 end
@@ -263,7 +281,7 @@ local function lookup(self, name, stamp)
 end
 
 -- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
-local function remember(self, name, found)
+local function cache_host(self, name, found)
     if self.count >= MAX_NAMES then
         self.old, self.young, self.count = self.young, {}, 0
     end
@@ -283,11 +301,11 @@ function _M:host(name, stamp)
     if #name > MAX_NAME_BYTES or byte(name) == 42 then -- 42 is "*"; a client must not select a wildcard host by its literal name
         return self.hosts:get("", stamp)
     end
-    -- Exact names are found in the collection itself. Caching them here would allocate a table for
+    -- held() finds exact names in the collection's own cache. Caching them here too would allocate a table for
     -- each request once there are more hosts than the cache holds.
-    local held = self.hosts:held(name, stamp)
-    if held then
-        return held
+    local exact_host = self.hosts:held(name, stamp)
+    if exact_host then
+        return exact_host
     end
     local found = self.young[name]
     if found and found.stamp == stamp then
@@ -295,12 +313,12 @@ function _M:host(name, stamp)
     end
     found = self.old[name]
     if found and found.stamp == stamp then
-        remember(self, name, found)
+        cache_host(self, name, found)
         return found.host
     end
     local host, broken = lookup(self, name, stamp)
     if host and host.name ~= name then
-        remember(self, name, { host = host, stamp = stamp })
+        cache_host(self, name, { host = host, stamp = stamp })
     end
     return host, broken
 end
@@ -332,7 +350,7 @@ end
 -- @tparam table|nil reading another interpretation of the URL to test instead; see deny_prefixes.lua
 -- @treturn table|nil a route that rejects the request; nil if no deny prefix matches
 function _M:closing(route, path, reading)
-    return route.closings and closings.find(self.rules, route, path, reading)
+    return route.closings and deny_prefixes.find(self.rules, route, path, reading)
 end
 
 -- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
@@ -365,7 +383,7 @@ local function run_regex(self, host, regex, path)
     if route.capturing then
         found, err = self.re_match(path, pattern, REGEX_OPTIONS)
         if found then
-            found[PATTERN] = pattern
+            found[PATTERN] = pattern -- a rewrite may have to run the regex again
         end
     else
         local _
@@ -384,24 +402,25 @@ local function outranks_prefix(literal, length, path)
     if byte(literal, n) == SLASH then
         n = n - 1
     end
+    -- For example, the literal "/api/" matches "/api/users", and also "/api" without the slash.
     return n > length and path:sub(1, #literal) == (#path == n and sub(literal, 1, n) or literal)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil length the length of the matching older prefix, if any; a regex must outrank it
+-- @tparam number|nil older_prefix_length the length of the matching older prefix, if any; a regex must outrank it
 -- @return as match()
-local function match_regex(self, host, path, length)
+local function match_regex(self, host, path, older_prefix_length)
     local paths = host.paths
     local index = paths.index
-    local lists = index and regexes.begin(index, path)
-    local literal_prefixes = length and paths.elder.under
+    local search = index and regexes.begin(index, path)
+    local literal_prefixes = older_prefix_length and paths.elder.under
     local lower_path = literal_prefixes and path:lower()
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
-        local position = not index and i or regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
+        local position = not index and i or regexes.next(search, path, self.re_find, REGEX_OPTIONS)
         if not position then
             return nil
         end
-        if not literal_prefixes or outranks_prefix(literal_prefixes[position], length, lower_path) then
+        if not literal_prefixes or outranks_prefix(literal_prefixes[position], older_prefix_length, lower_path) then
             local route, found, err, regex = run_regex(self, host, paths.regex[position], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
@@ -422,6 +441,7 @@ local function match_older(self, host, path)
         position, length = match_prefix(elder, path)
     end
     local route, found, err, regex = match_regex(self, host, path, length)
+    -- A regex that outranks the older prefix wins. Otherwise that prefix does, if there is one.
     if route or err or not position then
         return route, found, err, regex
     end
