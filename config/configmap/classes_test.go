@@ -11,6 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// configWithClass returns a headgate configuration with two ingress-nginx ConfigMaps. The IngressClass "internal" has its own
+// ConfigMap, edge/internal. All other classes use edge/common.
 func fileWithClass() config.Config {
 	file := config.Default()
 	file.Compat.IngressNginx.ConfigMap = "edge/common"
@@ -20,6 +22,7 @@ func fileWithClass() config.Config {
 	return file
 }
 
+// snapshotWithClass returns a cluster snapshot in which the two ConfigMaps have the given data.
 func withClassConfigMap(common, internal map[string]string) *snapshot.Snapshot {
 	return &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{
 		{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "common"}}, Data: common},
@@ -27,6 +30,9 @@ func withClassConfigMap(common, internal map[string]string) *snapshot.Snapshot {
 	}}
 }
 
+// All classes share one nginx, so some settings cannot differ between them. Such a difference must be reported, and block lists are
+// merged.
+// Per-class settings, such as ssl-redirect and proxy-read-timeout, must not leak from one class to another.
 func TestSettingsThatNginxHasOnceAreReported(t *testing.T) {
 	r := Apply(fileWithClass(), withClassConfigMap(
 		map[string]string{"use-gzip": "true", "hsts-preload": "true", "block-cidrs": "192.0.2.0/24", "proxy-read-timeout": "90"},
@@ -46,13 +52,15 @@ func TestSettingsThatNginxHasOnceAreReported(t *testing.T) {
 	}
 	own := r.Config.OfClass["internal"]
 	if own.SSLRedirect || !r.Config.SSLRedirect || r.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
-		t.Error("a key of the class's ConfigMap applies to all classes, or does not apply to its own")
+		t.Error("a key of the class's ConfigMap applies to all classes, or does not apply to that class")
 	}
 	if got := own.ClassAnnotations(r.Config).Values["proxy-read-timeout"]; got != "60" {
 		t.Errorf("the class has the read timeout %q, want the default of 60", got)
 	}
 }
 
+// Result.Kept holds the last good values, which the daemon saves. They must restore the allow-list of a class after a restart.
+// Without saved values, an unreadable ConfigMap must set Result.Unknown, which keeps the daemon from applying the configuration.
 func TestAClassKeepsItsRestrictionsWithoutItsConfigMap(t *testing.T) {
 	s := withClassConfigMap(nil, map[string]string{"whitelist-source-range": "10.0.0.0/8"})
 	kept := Apply(fileWithClass(), s, Kept{}, nil).Kept
@@ -66,6 +74,8 @@ func TestAClassKeepsItsRestrictionsWithoutItsConfigMap(t *testing.T) {
 	}
 }
 
+// A new host must wait for a missing ConfigMap, because it may contain access restrictions. A host that has already served without the
+// ConfigMap, as release 0.4 allowed, continues with warnings. That must also hold after a second restart.
 func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 	file := fileWithClass()
 	file.StateDir = t.TempDir()
@@ -83,19 +93,21 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 		}
 	}
 
-	kept := Kept{Classes: map[string]Kept{"internal": {}}} // as release 0.4 has stored it
+	kept := Kept{Classes: map[string]Kept{"internal": {}}} // the state that release 0.4 saved if neither ConfigMap existed
 	for range 2 {
 		if err := kept.Save(file.StateDir); err != nil {
 			t.Fatal(err)
 		}
 		r := start(&snapshot.Snapshot{})
 		if r.Unknown != "" || len(r.Problems) != 2 || !r.Problems[0].Warning || !r.Problems[1].Warning {
-			t.Errorf("a host that has always served without them does not continue with warnings: %+v", r.Problems)
+			t.Errorf("a host that has always served without the ConfigMaps does not continue with warnings: %+v", r.Problems)
 		}
 		kept = r.Kept
 	}
 }
 
+// The ConfigMap of the class trusts X-Forwarded-For from 10.1.0.0/16, but only the common ConfigMap decides which proxies nginx trusts.
+// The class loses the real client IP unless the common ConfigMap trusts that header from the whole network.
 func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
 	trusting := func(key, network string) map[string]string {
 		return map[string]string{key: "true", "proxy-real-ip-cidr": network}

@@ -12,6 +12,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These tests apply an ingress-nginx ConfigMap to headgate's configuration. Apply also takes and returns the last good values of the
+// ConfigMap (Result.Kept), which replace invalid or unreadable values. Empty last good values represent a first start.
+
 type data = map[string]string
 
 var ours = snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "nginx"}}
@@ -30,6 +33,7 @@ func apply(d data, last Kept) Result {
 	return Apply(file(), holding(&snapshot.ConfigMap{Meta: ours, Data: d}), last, nil)
 }
 
+// expectProblem checks that the message of some reported problem contains text.
 func reports(t *testing.T, r Result, text string) {
 	t.Helper()
 	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return strings.Contains(p.Message, text) }) {
@@ -38,7 +42,8 @@ func reports(t *testing.T, r Result, text string) {
 }
 
 func TestKeysReachTheirSettings(t *testing.T) {
-	// key | value | setting | its value, if that is written otherwise
+	// Each key must change exactly one setting. The columns are: ConfigMap key | value | setting in headgate.yaml | expected value.
+	// The last column is omitted if it equals the second.
 	const table = `global-auth-request-redirect|$request_uri|globalAuth.requestRedirect
 		global-auth-signin|https://a.test/start|globalAuth.signin
 		global-auth-signin-redirect-param|next|globalAuth.signinRedirectParam
@@ -103,8 +108,11 @@ func TestKeysReachTheirSettings(t *testing.T) {
 		otel-schedule-delay-millis|5000|tracing.interval|5s`
 	for line := range strings.Lines(table) {
 		row := strings.Split(strings.TrimSpace(line), "|")
-		key, setting, want := row[0], row[2], append(row, row[1])[3]
-		d := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"}
+		key, setting, want := row[0], row[2], row[1]
+		if len(row) > 3 {
+			want = row[3]
+		}
+		d := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"} // some tracing keys have no effect without these two
 		before := apply(d, Kept{}).Config
 		d[key] = row[1]
 		r := apply(d, Kept{})
@@ -126,7 +134,8 @@ func TestKeysWithoutEffectAreReported(t *testing.T) {
 	reports(t, apply(data{"main-snippet": "load_module a.so; env A;"}, Kept{}), `"load_module", "env"`)
 }
 
-// ingress-nginx accepts 196 keys, and documents 14 that it has dropped.
+// The table must have 210 distinct keys: ingress-nginx accepts 196, and still documents 14 that it has dropped.
+// Every mapped setting must be changeable without a restart.
 func TestTheTable(t *testing.T) {
 	if len(Keys()) != 210 || len(keysByName()) != 210 {
 		t.Errorf("%d keys with %d names", len(Keys()), len(keysByName()))
@@ -156,26 +165,30 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 	}
 }
 
+// An invalid access restriction must not be ignored. The valid entries of a list still apply, and an allow-list without any becomes
+// 0.0.0.0/32, which matches no client. The result of one case must not count as a last good value in the next.
 func TestARestrictionWithoutALastGoodValueDoesNotOpen(t *testing.T) {
 	var last Kept
-	for _, c := range [][4]string{
+	for _, c := range []struct{ key, value, setting, want string }{
 		{"whitelist-source-range", "10.0.0.0/33", "ingressDefaults.allowlistSourceRange", "[0.0.0.0/32]"},
 		{"whitelist-source-range", "x, 10.0.0.1/8", "ingressDefaults.allowlistSourceRange", "[10.0.0.0/8]"},
 		{"block-cidrs", "192.0.2.1,x,::1", "block.cidrs", "[192.0.2.1/32 ::1/128]"},
 		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"},
 		{proxyRealIPCIDR, "x", "trustedProxies", "[0.0.0.0/32]"},
 	} {
-		r := apply(data{c[0]: c[1], "use-forwarded-headers": "true"}, last)
-		if got := r.Config.Text(c[2]); got != c[3] {
-			t.Errorf("%s: %q gives %s, want %s", c[0], c[1], got, c[3])
+		r := apply(data{c.key: c.value, "use-forwarded-headers": "true"}, last)
+		if got := r.Config.Text(c.setting); got != c.want {
+			t.Errorf("%s: %q gives %s, want %s", c.key, c.value, got, c.want)
 		}
 		last = r.Kept
 	}
 	if !apply(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{}).Config.GlobalAuth.Closed {
-		t.Error("authentication goes on without its snippet")
+		t.Error("global authentication does not fail closed although its snippet is invalid")
 	}
 }
 
+// The ConfigMaps of settings and of TCP services are read once and saved. After a restart both are unreadable, so the saved values
+// must apply.
 func TestWhatCannotBeReadIsKept(t *testing.T) {
 	c := file()
 	c.StateDir, c.Compat.IngressNginx.TCPServices = t.TempDir(), "edge/tcp"
@@ -211,6 +224,8 @@ func TestFormatsAreParsed(t *testing.T) {
 	}
 }
 
+// An unknown directive in a snippet is only reported. A snippet with a broken access rule is replaced by its last good version.
+// If there is none, the broken snippet stays in the configuration, where it makes all paths fail closed.
 func TestGlobalSnippets(t *testing.T) {
 	good, bad := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}, data{"server-snippet": "deny nobody;"}
 	first := apply(good, Kept{})
@@ -222,6 +237,7 @@ func TestGlobalSnippets(t *testing.T) {
 	reports(t, apply(bad, apply(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
 }
 
+// The same rule applies when only nginx can detect the mistake, here an invalid regular expression. verify stands in for nginx.
 func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 	const good, bad = "deny 192.0.2.1;", `if ($uri ~ "(") { return 403; }`
 	verify := func(c config.Config) error {
@@ -239,10 +255,12 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 	}
 }
 
+// As in ingress-nginx, use-forwarded-headers trusts every IPv4 client by default. That default must not apply if headgate.yaml
+// overrides the key.
 func TestEverybodyIsTrustedOnlyIfTheConfigMapDecides(t *testing.T) {
 	d, c := data{"use-forwarded-headers": "true"}, file()
 	reports(t, apply(d, Kept{}), "lets every IPv4 client choose")
-	c.Written = []string{"useForwardedHeaders"}
+	c.Written = []string{"useForwardedHeaders"} // as if headgate.yaml set it explicitly
 	r := Apply(c, holding(&snapshot.ConfigMap{Meta: ours, Data: d}), Kept{}, nil)
 	reports(t, r, `useForwardedHeaders in headgate.yaml is "false" and wins`)
 	if changes := c.Changes(r.Config); len(changes) > 0 {

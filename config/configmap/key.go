@@ -9,38 +9,40 @@ import (
 	"headgate/config"
 )
 
-// Key is a key of ingress-nginx's ConfigMap.
+// Key describes how one key of ingress-nginx's ConfigMap maps to the settings of headgate.yaml.
 type Key struct {
 	Name string
-	// Settings are the keys of headgate.yaml that it sets. Without any it has no effect.
+	// Settings are the settings of headgate.yaml that the key controls. A key without settings has no effect.
 	Settings []string
-	// Note is the difference from ingress-nginx, or completes "has no effect because".
+	// Note describes how headgate's behaviour differs from ingress-nginx. For a key without settings, it gives the reason, and completes
+	// the sentence "KEY has no effect because …".
 	Note string
-	// Test is the function that proves it.
+	// Test is the name of the test function that covers the key.
 	Test string
 
 	convert converter
 	guard   guard
-	// mayBeEmpty is set where an empty value is not the same as none.
+	// mayBeEmpty is true if an empty value is meaningful. Otherwise an empty value counts as an absent key.
 	mayBeEmpty bool
 }
 
-// converter writes a value as headgate.yaml does: the entries of a list, or one text for each setting; nil sets nothing. all are
-// the values of the ConfigMap.
+// converter translates a ConfigMap value into the syntax of headgate.yaml. For a key with several settings, it returns one string per
+// setting. Otherwise it returns the single value, or the entries of a list. A nil result leaves the settings unchanged.
+// all is the whole ConfigMap, for keys that depend on each other.
 type converter func(value string, all map[string]string) ([]string, error)
 
-// guard says how a key restricts access.
+// restriction says how a key restricts access. If such a key has an invalid value, ignoring it would admit unwanted clients.
 type guard int
 
 const (
-	open guard = iota
-	allowList
-	denyList
-	patternList
-	authentication
+	open           guard = iota
+	allowList            // networks that are admitted or trusted
+	denyList             // networks that are rejected
+	patternList          // patterns of header values that are rejected
+	authentication       // a setting of global authentication
 )
 
-// nobody is an address that no client has. An empty allow-list would admit everybody.
+// noClientCIDR matches no client. It stands in for an empty allow-list, which would admit every client.
 const nobody = "0.0.0.0/32"
 
 func keysByName() map[string]Key {
@@ -51,12 +53,13 @@ func keysByName() map[string]Key {
 	return byName
 }
 
+// noneSetByAdmin is the predicate that lets applyTo overwrite every setting.
 func nobodyChose(string) bool { return false }
 
-// set writes the key's value into those of its settings that are not chosen.
+// applyTo converts the key's entry in values and stores it in c. It skips the settings that the administrator has set explicitly.
 func (k Key) set(c *config.Config, values map[string]string, chosen func(string) bool) error {
 	if k.convert == nil {
-		return nil // kept by another release
+		return nil // another release saved this key, and this release does not support it
 	}
 	texts, err := k.convert(values[k.Name], values)
 	if err != nil || texts == nil {
@@ -75,11 +78,11 @@ func (k Key) set(c *config.Config, values map[string]string, chosen func(string)
 	return err
 }
 
-// check holds a value to the rules of headgate.yaml.
+// validate checks a value by applying it to the default configuration and validating the result.
 func (k Key) check(value string) error {
 	c := config.Default()
 	if strings.HasPrefix(k.Name, "global-auth-") {
-		c.GlobalAuth.URL = "http://auth.invalid/" // its companions are only checked beside it
+		c.GlobalAuth.URL = "http://auth.invalid/" // the other globalAuth settings are validated only if a URL is set
 	}
 	if err := k.set(&c, map[string]string{k.Name: value}, nobodyChose); err != nil {
 		return err
@@ -91,7 +94,8 @@ func (k Key) check(value string) error {
 	return nil
 }
 
-// salvage returns as many valid entries of a wrong list as there is room for.
+// salvage returns the valid entries of an invalid list. If these entries are still rejected together, because the list is too long, it
+// drops a tenth at a time from the end. An allow-list without any valid entry fails closed.
 func (k Key) salvage(value string, check func(string) error) string {
 	entries := words(value)
 	if k.guard == patternList {
@@ -108,7 +112,8 @@ func (k Key) salvage(value string, check func(string) error) string {
 	return strings.Join(entries, ",")
 }
 
-// validEntries bisects, because lists are long and a check is slow.
+// validEntries removes the invalid entries. It bisects the list instead of checking each entry, because lists are long and checks are
+// slow.
 func validEntries(list []string, valid func([]string) bool) []string {
 	if valid(list) {
 		return list
@@ -119,14 +124,16 @@ func validEntries(list []string, valid func([]string) bool) []string {
 	return slices.Concat(validEntries(list[:len(list)/2], valid), validEntries(list[len(list)/2:], valid))
 }
 
-// trustingKeys returns the keys by which the ConfigMap, and not the file, lets a proxy name the client.
+// clientIPTrustKeys returns the enabled ConfigMap keys that let a proxy in front of headgate supply the client IP.
+// It omits the keys that headgate.yaml (file) overrides.
 func trustingKeys(values map[string]string, file config.Config) []string {
 	return slices.DeleteFunc([]string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}, func(name string) bool {
 		return !isOn(values[name]) || file.Chosen(keysByName()[name].Settings[0])
 	})
 }
 
-// withImplied adds the defaults of ingress-nginx that differ from headgate's, where the ConfigMap turns their feature on.
+// withImpliedDefaults returns values plus some defaults of ingress-nginx that differ from headgate's. A default is added only if the
+// ConfigMap enables its feature. For example, use-forwarded-headers trusts all IPv4 addresses unless proxy-real-ip-cidr is set.
 func withImplied(values map[string]string, file config.Config) map[string]string {
 	all := map[string]string{}
 	if len(trustingKeys(values, file)) > 0 {

@@ -7,7 +7,7 @@ import (
 	"headgate/config"
 )
 
-// The keys that code outside of the table names.
+// These ConfigMap keys have constants because other files of the package refer to them.
 const (
 	addHeaders        = "add-headers"
 	proxySetHeaders   = "proxy-set-headers"
@@ -20,22 +20,26 @@ const (
 	otelRatio         = "otel-sampler-ratio"
 )
 
-// Keys lists every key that ingress-nginx v1.15 accepts or documents, sorted by name.
+// Keys lists every ConfigMap key that ingress-nginx v1.15 accepts or documents, sorted by name.
+// Each key either maps to settings of headgate.yaml, or has a note that explains why it has no effect.
 func Keys() []Key {
 	all := slices.Concat(accessKeys(), clientKeys(), headerKeys(), tlsKeys(), backendKeys(), logKeys(), idleKeys())
 	slices.SortFunc(all, func(a, b Key) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 
+// mapKey maps the ConfigMap key name to settings, a space-separated list of settings in headgate.yaml. convert translates the value.
 func sets(name, settings string, convert converter) Key {
 	return Key{Name: name, Settings: strings.Fields(settings), convert: convert}
 }
 
+// withNote documents how headgate's behaviour differs from ingress-nginx.
 func (k Key) but(difference string) Key {
 	k.Note = difference
 	return k
 }
 
+// restricts marks a key that restricts access, so that an invalid value is not simply ignored.
 func (k Key) guards(g guard) Key {
 	k.guard = g
 	return k
@@ -46,6 +50,7 @@ func (k Key) orEmpty() Key {
 	return k
 }
 
+// testedBy records the name of the test that covers the keys.
 func provedBy(test string, keys ...Key) []Key {
 	for i := range keys {
 		keys[i].Test = test
@@ -53,7 +58,8 @@ func provedBy(test string, keys ...Key) []Key {
 	return keys
 }
 
-// The tests of keys that are only followed to their setting, or into the nginx.conf of a running proxy.
+// These two tests cover the keys that have no test of their behaviour. settingTest checks that a key changes its setting.
+// directiveTest checks that a key reaches the nginx.conf of a running proxy.
 const (
 	settingTest   = "TestKeysReachTheirSettings"
 	directiveTest = "TestConfigMapDirectives"
@@ -237,9 +243,11 @@ func logKeys() []Key {
 	))
 }
 
+// ignoredKeys returns the keys that have no effect in headgate. Each row has space-separated key names, and a reason that completes
+// the warning "KEY has no effect because …".
 func idleKeys() []Key {
 	var keys []Key
-	for _, group := range [][2]string{
+	for _, group := range []struct{ names, reason string }{
 		{"access-log-path http-access-log-path stream-access-log-path access-log-params", "the cluster may not choose files of the edge host; set accessLog.path in headgate.yaml"},
 		{"error-log-path error-log-level debug-connections", "the proxy logs its errors to the journal of its unit, at level notice"},
 		{"enable-syslog syslog-host syslog-port", "logs stay on the edge host; have its syslog daemon forward the journal and accessLog.path"},
@@ -282,8 +290,8 @@ func idleKeys() []Key {
 			"jaeger-sampler-param jaeger-sampler-port jaeger-sampler-type jaeger-service-name jaeger-trace-baggage-header-prefix jaeger-trace-context-header-name",
 			"ingress-nginx has dropped it, too; Jaeger accepts OTLP (otlp-collector-host)"},
 	} {
-		for name := range strings.FieldsSeq(group[0]) {
-			keys = append(keys, Key{Name: name, Note: group[1]})
+		for name := range strings.FieldsSeq(group.names) {
+			keys = append(keys, Key{Name: name, Note: group.reason})
 		}
 	}
 	return provedBy("TestKeysWithoutEffectAreReported", keys...)

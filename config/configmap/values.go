@@ -19,6 +19,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file has the converters that translate values of ingress-nginx's ConfigMap into the syntax of headgate.yaml. A converter
+// receives one value and the whole ConfigMap. It returns the value of the setting, or the entries of a list, or nil to set nothing.
+
 func verbatim(value string, _ map[string]string) ([]string, error) { return []string{value}, nil }
 
 func words(value string) []string {
@@ -35,7 +38,7 @@ func commaSeparated(value string) []string {
 	return entries
 }
 
-// unquoted removes the quotes that nginx would.
+// unquote removes a pair of surrounding single or double quotes, as nginx does.
 func unquoted(word string) string {
 	if n := len(word); n >= 2 && word[0] == word[n-1] && (word[0] == '"' || word[0] == '\'') {
 		return word[1 : n-1]
@@ -43,6 +46,7 @@ func unquoted(word string) string {
 	return word
 }
 
+// toList splits a value at commas and white space, and removes duplicates.
 func list(value string, _ map[string]string) ([]string, error) {
 	entries := []string{}
 	seen := map[string]bool{}
@@ -55,6 +59,7 @@ func list(value string, _ map[string]string) ([]string, error) {
 	return entries, nil
 }
 
+// toPatterns splits a value only at commas, because a pattern may contain spaces.
 func patterns(value string, _ map[string]string) ([]string, error) {
 	entries := commaSeparated(value)
 	for i, entry := range entries {
@@ -71,6 +76,7 @@ func lines(value string, _ map[string]string) ([]string, error) {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == '\n' }), nil
 }
 
+// toNetworks normalizes a list of CIDRs and IP addresses. For example, 192.0.2.7 becomes 192.0.2.7/32.
 func networks(value string, _ map[string]string) ([]string, error) {
 	entries := words(value)
 	if len(entries) == 0 {
@@ -105,7 +111,7 @@ func isOn(value string) bool {
 	return on
 }
 
-// either converts a boolean into one of two words; "" sets nothing.
+// boolTo returns a converter that maps true to ifOn and false to ifOff. An empty ifOn or ifOff leaves the setting unchanged.
 func either(ifOn, ifOff string) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		on, err := parseBool(value)
@@ -124,7 +130,7 @@ func boolean(value string, all map[string]string) ([]string, error) {
 	return either("true", "false")(value, all)
 }
 
-// unless takes a text as it is, but for a word that means the default.
+// verbatimUnless returns a converter that copies the value. The exception is defaultKeyword, such as "auto", which sets nothing.
 func unless(word string) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		if value == word {
@@ -134,6 +140,7 @@ func unless(word string) converter {
 	}
 }
 
+// cappedAt returns a converter that lowers a larger number to limit.
 func atMost(most int) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		if n, err := strconv.Atoi(value); err == nil {
@@ -148,6 +155,7 @@ var (
 	nginxTime = regexp.MustCompile(`^(\d{1,9})([dw]?)$`)
 )
 
+// toSize converts an nginx size. For example, "8m" becomes "8MiB".
 func size(value string, _ map[string]string) ([]string, error) {
 	parts := nginxSize.FindStringSubmatch(strings.ToLower(value))
 	if parts == nil {
@@ -156,10 +164,10 @@ func size(value string, _ map[string]string) ([]string, error) {
 	return []string{parts[1] + map[string]string{"": "B", "k": "KiB", "m": "MiB", "g": "GiB"}[parts[2]]}, nil
 }
 
-// duration reads seconds, or a time with nginx's units.
+// toDuration converts a plain number of seconds, or nginx's units d (days) and w (weeks). Other values, such as "2m", need no conversion.
 func duration(value string, _ map[string]string) ([]string, error) {
 	if parts := nginxTime.FindStringSubmatch(value); parts != nil {
-		n, _ := strconv.ParseInt(parts[1], 10, 64) // nine digits
+		n, _ := strconv.ParseInt(parts[1], 10, 64) // cannot fail for at most nine digits
 		value = fmt.Sprint(n*map[string]int64{"": 1, "d": 86400, "w": 7 * 86400}[parts[2]], "s")
 	}
 	return []string{value}, nil
@@ -169,6 +177,7 @@ func milliseconds(value string, _ map[string]string) ([]string, error) {
 	return []string{value + "ms"}, nil
 }
 
+// toCountAndSize converts a value such as "4 16k" for two settings: the number of buffers and their size.
 func numberAndSize(value string, all map[string]string) ([]string, error) {
 	parts := strings.Fields(value)
 	if len(parts) != 2 {
@@ -178,32 +187,38 @@ func numberAndSize(value string, all map[string]string) ([]string, error) {
 	return append(parts[:1], each...), err
 }
 
-// ciphers accepts the separators that OpenSSL does.
+// toCiphers returns a colon-separated list. Like OpenSSL, it also accepts commas and spaces as separators.
 func ciphers(value string, _ map[string]string) ([]string, error) {
 	return []string{strings.Join(words(strings.ReplaceAll(value, ":", " ")), ":")}, nil
 }
 
-// protocols leaves out the versions that OpenSSL no longer has.
+// toTLSProtocols converts a list of protocol versions, and drops the versions that OpenSSL no longer supports.
 func protocols(value string, all map[string]string) ([]string, error) {
 	entries, err := list(value, all)
 	return slices.DeleteFunc(entries, func(p string) bool { return p == "SSLv2" || p == "SSLv3" }), err
 }
 
 var (
-	// ingress-nginx puts a format between single quotes, so people continue it with further ones.
+	// ingress-nginx wraps the log format in single quotes. Users exploit this to split a long format into several nginx strings, as in:
+	// $status' '$request. stringBoundary matches the quotes between two such strings.
 	formatSeam  = regexp.MustCompile(`'\s+'`)
 	lineBreak   = regexp.MustCompile(`\s*\n\s*`)
 	variable    = regexp.MustCompile(`\$(\{\w+\}|\w+)`)
 	unavailable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`)
 )
 
+// toLogFormat joins an nginx log format into a single line.
 func logFormat(value string, _ map[string]string) ([]string, error) {
-	value = variable.ReplaceAllStringFunc(value, func(v string) string { return "${" + strings.Trim(v, "${}") + "}" }) // a seam ends a name
-	value, _ = blankVariables(unescaped(lineBreak.ReplaceAllString(formatSeam.ReplaceAllString(value, ""), " ")))
+	// Rewrite $name as ${name} first. Otherwise, joining $status' 'ok would produce the variable $statusok.
+	value = variable.ReplaceAllStringFunc(value, func(v string) string { return "${" + strings.Trim(v, "${}") + "}" })
+	value = formatSeam.ReplaceAllString(value, "")
+	value = lineBreak.ReplaceAllString(value, " ")
+	value, _ = blankVariables(unescaped(value))
 	return []string{value}, nil
 }
 
-// blankVariables replaces what headgate never logs, so that the other fields keep their places.
+// blankVariables replaces the variables that headgate never logs with "-", so that the other fields keep their positions.
+// It also returns the names of the replaced variables.
 func blankVariables(format string) (out string, blanked []string) {
 	out = variable.ReplaceAllStringFunc(format, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
@@ -216,7 +231,7 @@ func blankVariables(format string) (out string, blanked []string) {
 	return out, blanked
 }
 
-// headersOf returns the entries of a ConfigMap as lines of "Name: value".
+// readHeaderConfigMap returns the entries of the ConfigMap "namespace/name" as lines of "Name: value".
 func headersOf(s *snapshot.Snapshot, name string) (string, error) {
 	key, ok := config.ParseKey(name)
 	found := s.ConfigMap(key)
@@ -243,7 +258,7 @@ func headersOf(s *snapshot.Snapshot, name string) (string, error) {
 
 var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
 
-// ruleEngine reads whether ModSecurity blocks. The last directive counts.
+// toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
 func ruleEngine(value string, _ map[string]string) (blocks []string, _ error) {
 	for _, found := range engineOrComment.FindAllStringSubmatch(value, -1) {
 		if found[1] != "" {
@@ -253,7 +268,8 @@ func ruleEngine(value string, _ map[string]string) (blocks []string, _ error) {
 	return blocks, nil
 }
 
-// collector joins otlp-collector-host and otlp-collector-port.
+// toCollectorURL builds a URL from otlp-collector-host and otlp-collector-port. headgate exports traces over HTTP, so the standard
+// OTLP port for gRPC is replaced with the standard port for HTTP.
 func collector(_ string, all map[string]string) ([]string, error) {
 	const overGRPC, overHTTP = "4317", "4318"
 	port := cmp.Or(all[collectorPort], overGRPC)
@@ -269,7 +285,7 @@ func collector(_ string, all map[string]string) ([]string, error) {
 	return []string{"http://" + net.JoinHostPort(strings.Trim(all[collectorHost], "[]"), port)}, nil
 }
 
-// sampler joins otel-sampler and otel-sampler-ratio.
+// toSamplingPercent combines otel-sampler and otel-sampler-ratio into a percentage, such as "12.5%".
 func sampler(_ string, all map[string]string) ([]string, error) {
 	ratio, err := strconv.ParseFloat(cmp.Or(all[otelRatio], "0.01"), 64)
 	if err != nil || ratio < 0 || ratio > 1 {
