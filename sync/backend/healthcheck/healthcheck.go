@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -450,11 +451,8 @@ func samePeers(a, b []model.Peer) bool {
 	return slices.EqualFunc(a, b, func(a, b model.Peer) bool { return a.Address == b.Address })
 }
 
-func sameCheck(a, b model.HealthCheck) bool {
-	ranges := slices.Equal(a.Statuses, b.Statuses)
-	return ranges && a.Protocol == b.Protocol && a.Path == b.Path && a.Host == b.Host && a.Interval == b.Interval &&
-		a.Timeout == b.Timeout && a.Rise == b.Rise && a.Fall == b.Fall
-}
+// sameCheck compares all fields, so that a change of any setting replaces the probes.
+func sameCheck(a, b model.HealthCheck) bool { return reflect.DeepEqual(a, b) }
 
 // publish stores the verdicts, and signals if they have changed.
 func (w *scheduler) publish() {

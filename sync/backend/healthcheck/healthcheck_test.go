@@ -89,6 +89,30 @@ func changedNow(c *Checker) bool {
 	}
 }
 
+func TestAChangeOfOnlyThePortTakesEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const healthyPort = 9090
+		c := New(Config{})
+		c.ask = func(_ context.Context, _ netip.AddrPort, p *policy) error {
+			if p.Port != healthyPort {
+				return errIll
+			}
+			return nil
+		}
+		script.While(t, c.Run, func() {
+			settings := tcp()
+			c.Want(sorted.Of(check("n/s/80", settings, "10.0.0.1:80")))
+			script.After(time.Minute)
+			requireDowns(t, c, "n/s/80 10.0.0.1:80")
+
+			settings.Port = healthyPort
+			c.Want(sorted.Of(check("n/s/80", settings, "10.0.0.1:80")))
+			script.After(time.Minute)
+			requireDowns(t, c, "")
+		})
+	})
+}
+
 var errIll = errors.New("status 503, expected 200-399")
 
 func TestFallAndRise(t *testing.T) {
