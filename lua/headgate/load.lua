@@ -14,18 +14,21 @@ local outbox = require "headgate.telemetry.outbox"
 local random = require "headgate.ffi.random"
 local schema = require "headgate.control.schema"
 
+-- Return a random ID of 24 hexadecimal digits.
 local function new_id()
     return (random.bytes(12):gsub(".", function(c) return string.format("%02x", c:byte()) end))
 end
 
 -- @tparam table settings the values that the daemon wrote into nginx.conf; init/config.lua describes them
 return function(settings)
+    -- The schema is the version of the data format. nginx.conf and these Lua files must agree on it.
     if settings.schema ~= schema.NUMBER then
         error("nginx.conf is of schema " .. settings.schema .. ", the Lua files of " .. schema.NUMBER)
     end
     for name, value in pairs(settings) do
         config[name] = value
     end
+    -- If the dashboard is published, its hostname is reserved for one namespace. nginx.conf passes the two as a list.
     config.reserved = settings.reserved and { host = settings.reserved[1], namespace = settings.reserved[2] }
     -- These paths are derived from a configured path by replacing its file name.
     config.calls_socket = settings.retry_socket and settings.retry_socket:gsub("[^/]+$", "calls.sock")
@@ -46,11 +49,13 @@ return function(settings)
         local host, authority = pair:match("^(.*)=(.*)$")
         config.authorities[host] = authority
     end
+    -- If the dict for the routing configuration is new, fill it from the state log, which is the copy on disk.
     assert(boot.start({
         dict = ngx.shared.headgate_state, meta = ngx.shared.headgate_meta,
         state_log = settings.state_log, open = io.open, crc32 = ngx.crc32_long,
         new_id = new_id, encode = cjson.encode,
     }))
+    -- Create the initial entries of the dicts for metrics, traces and replication to other hosts, before they can fill up.
     metrics.prepare(ngx.shared.headgate_metrics)
     if settings.tracing then
         outbox.prepare(ngx.shared.headgate_traces)
@@ -58,10 +63,12 @@ return function(settings)
     if ngx.shared.headgate_group then
         group_sender.prepare(ngx.shared.headgate_group)
     end
+    -- Give this start or reload a new number, by which old workers notice that they have been replaced.
     config.load = load_number.number(ngx.shared.headgate_meta)
-    compiler.configure()
+    compiler.configure() -- sets LuaJIT's options
     -- A global is faster than calling require in each phase: LuaJIT can compile the read of a global, but not require,
     -- which took 2% of a request's time.
     _G.headgate = require "headgate.init.worker"
+    -- Record the checksums of the loaded libraries, so that the daemon can detect an update on disk.
     loaded_files.record(ngx.crc32_long)
 end

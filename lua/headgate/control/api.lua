@@ -44,7 +44,7 @@ function _M.new(deps)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
     -- Send a JSON response. The value is a table, or text that is already JSON.
-    local function answer(status, value)
+    local function send_json(status, value)
         local body = type(value) == "table" and encode(value) or value
         ngx.status = status
         ngx.header["Content-Type"] = "application/json"
@@ -52,12 +52,13 @@ function _M.new(deps)
         ngx.print(body)
     end
 
-    -- Send an error response, which includes the current revision.
-    local function refuse(status, reason, fields)
+    -- Send an error response, which includes the current revision. `reason` is a short error code for the daemon,
+    -- such as "record" for any malformed request. `fields` holds optional further members of the JSON body.
+    local function send_error(status, reason, fields)
         fields = fields or {}
         fields.error = reason
         fields.revision = meta:get("revision") or 0
-        return answer(status, fields)
+        return send_json(status, fields)
     end
 
     -- Return the request body, or nil if it was too large for nginx's memory buffer.
@@ -74,13 +75,14 @@ function _M.new(deps)
     local function post_regex()
         local patterns = deps.decode(read_body() or "")
         if type(patterns) ~= "table" then
-            return refuse(400, "record", { message = "send a JSON list of patterns" })
+            return send_error(400, "record", { message = "send a JSON list of patterns" })
         end
         local errors = {}
         for i, pattern in ipairs(patterns) do
             if type(pattern) ~= "string" then
-                return refuse(400, "record", { message = "send a JSON list of patterns" })
+                return send_error(400, "record", { message = "send a JSON list of patterns" })
             end
+            -- The flags mean anchored, case-insensitive and JIT-compiled.
             -- Omit the "o" flag, so that validation does not fill the cache of compiled regexes.
             local _, _, err = ngx.re.find("", pattern, "aij")
             errors[i] = err and encode(err) or "null"
@@ -88,7 +90,7 @@ function _M.new(deps)
                 deps.yield()
             end
         end
-        return answer(200, json.list(errors))
+        return send_json(200, json.list(errors))
     end
 
     --- Validate a plugin by loading it, without installing it. The "verdict" in the response is the error, or "" if there is none.
@@ -96,34 +98,36 @@ function _M.new(deps)
         local plugin = deps.decode(read_body() or "")
         if type(plugin) ~= "table" or type(plugin.name) ~= "string"
             or type(plugin.source) ~= "string" or type(plugin.hooks) ~= "table" then
-            return refuse(400, "record", { message = "send name, source and hooks as JSON" })
+            return send_error(400, "record", { message = "send name, source and hooks as JSON" })
         end
         local _, err = plugin_code.load(plugin)
-        return answer(200, { verdict = err and err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") or "" })
+        return send_json(200, { verdict = err and err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") or "" })
     end
 
     --- Measure the stalls of this worker's event loop for ?ms=N milliseconds.
     local function get_stalls()
         local ms = whole_number(ngx.req.get_uri_args().ms)
         if not ms or ms < 1 or ms > MAX_STALL_MEASUREMENT_MS then
-            return refuse(400, "record", {
+            return send_error(400, "record", {
                 message = "write ?ms=N with N from 1 to " .. MAX_STALL_MEASUREMENT_MS,
             })
         end
         local stalls = stall.measure(ms, ngx.sleep, stall.CLOCKS)
         stalls.pid = ngx.worker.pid()
-        return answer(200, stalls)
+        return send_json(200, stalls)
     end
 
+    -- Report the activity of the Kubernetes cluster that ?name= selects.
     local function get_cluster()
         local name = ngx.req.get_uri_args().name
         if type(name) ~= "string" then
-            return refuse(400, "record", { message = "write ?name=CLUSTER" })
+            return send_error(400, "record", { message = "write ?name=CLUSTER" })
         end
-        return answer(200, deps.cluster_activity:report(name))
+        return send_json(200, deps.cluster_activity:report(name))
     end
 
-    local reply = { answer = answer, refuse = refuse, body = read_body }
+    -- The handlers in other modules get the same helpers for requests and responses.
+    local reply = { answer = send_json, refuse = send_error, body = read_body }
     local get_state, get_keys = state.new(deps, reply)
     local get_peers, get_metrics = upstreams.new(deps, reply)
     local handlers = {
@@ -132,8 +136,8 @@ function _M.new(deps)
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(deps, reply),
-        ["GET /v1/resources"] = function() return answer(200, deps.resources()) end,
-        ["GET /v1/files"] = function() return answer(200, loaded_files.report()) end,
+        ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
+        ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end,
         ["GET /v1/cluster"] = get_cluster,
         ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),
         ["POST /v1/failures"] = outbox.handler(ngx, deps.failures),
@@ -145,13 +149,14 @@ function _M.new(deps)
     end
 
     return function()
-        -- During a reload, old workers accept connections for a moment, and may hold an old dict.
+        -- During a reload, old workers accept connections for a moment, and may hold an old configuration dict.
+        -- Each new configuration dict gets a random ID under the key "boot", and `meta` has the ID of the current dict.
         if deps.retired() or dict:get("boot") ~= meta:get("boot") then
-            return refuse(503, "exiting", { message = "an old worker answered; ask again" })
+            return send_error(503, "exiting", { message = "an old worker answered; ask again" })
         end
         local handler = handlers[ngx.req.get_method() .. " " .. ngx.var.uri]
         if not handler then
-            return refuse(404, "unknown", { message = "no such call" })
+            return send_error(404, "unknown", { message = "no such call" })
         end
         return handler()
     end

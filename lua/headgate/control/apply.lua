@@ -16,10 +16,10 @@ local tonumber = tonumber
 local _M = {}
 local mt = { __index = _M }
 
-local POINTER = "^%l+/"
+local KIND_PREFIX_PATTERN = "^%l+/"
 local KINDS = { host = true, sni = true, upstream = true, cert = true, setting = true }
 _M.KINDS = KINDS
-local HASH = "^" .. ("%x"):rep(32) .. "$"
+local HASH_PATTERN = "^" .. ("%x"):rep(32) .. "$"
 local DIGITS = "^%d+$"
 
 --- Create an applier for one update.
@@ -39,14 +39,14 @@ function _M.new(deps)
         committed = deps.committed or false,
         crc32 = deps.crc32,
         on_replace = deps.on_replace,
-        change = 0, -- the amount to add to the dict's checksum
+        checksum_delta = 0, -- the amount to add to the dict's checksum
         added = {}, -- the hashes of the bodies that this applier has stored
-        pointed = false, -- true once a pointer has been set
+        has_set_pointer = false,
     }, mt)
 end
 
 local function is_pointer(key)
-    local _, slash = find(key, POINTER)
+    local _, slash = find(key, KIND_PREFIX_PATTERN)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
 end
 
@@ -55,52 +55,58 @@ end
 -- @tparam string|nil hash nil if the entry does not exist
 local function adjust_checksum(self, sign, pointer, hash)
     if hash then
-        self.change = self.change + sign * self.crc32(pointer .. hash)
+        self.checksum_delta = self.checksum_delta + sign * self.crc32(pointer .. hash)
     end
 end
 
 local function drop_body(self, hash)
+    -- ttl() serves as an existence check that does not copy the body. A missing body leaves the checksum unchanged.
     adjust_checksum(self, -1, "", self.dict:ttl("body/" .. hash) and hash)
     self.dict:delete("body/" .. hash)
 end
 
 --- Call work(self, records), which changes the dict, and then store the updated checksum.
 local function with_checksum(self, work, records)
+    -- take() returns the stored checksum and deletes it, so that a crash cannot leave a wrong value. It returns nil if the
+    -- checksum is unknown, and the checksum then stays unknown.
     local sum = checksum.take(self.dict, self.meta)
-    self.change = 0
+    self.checksum_delta = 0
     local ok, kind, err = work(self, records)
     if sum then
-        checksum.write(self.dict, self.meta, sum + self.change)
+        checksum.write(self.dict, self.meta, sum + self.checksum_delta)
     end
     return ok, kind, err
 end
 
+-- One handler for each type of record. A handler returns true, or nil with the kind of error and a message.
 local operations = {}
 
 operations[record.BODY] = function(self, key, value)
+    -- A record with this special key holds the version of the data format instead of a body.
     if key == record.SCHEMA_KEY then
         if value ~= tostring(schema.NUMBER) then
             return nil, "schema", "schema " .. value .. " is not ours"
         end
         return true
     end
-    if self.committed or not find(key, HASH) then
+    if self.committed or not find(key, HASH_PATTERN) then
         return nil, "record", "a body after the commit, or one whose key is not a hash"
     end
+    -- The value is a span (a C pointer and a length), and is copied into the dict without becoming a Lua string.
     local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
     if ok then
         self.added[#self.added + 1] = key
         adjust_checksum(self, 1, "", key)
         return true
     end
-    if err == "exists" then
+    if err == "exists" then -- the same hash means the same content
         return true
     end
     return nil, "memory", err
 end
 
 operations[record.POINTER] = function(self, key, value)
-    if self.committed or not is_pointer(key) or not find(value, HASH) then
+    if self.committed or not is_pointer(key) or not find(value, HASH_PATTERN) then
         return nil, "record", "a pointer after the commit, of an unknown kind, or to no hash"
     end
     -- ttl reports that the key is there without copying the body.
@@ -114,12 +120,13 @@ operations[record.POINTER] = function(self, key, value)
     adjust_checksum(self, -1, key, previous)
     local ok, err = self.dict:safe_set(key, value)
     if not ok then
+        -- The failed write may have kept or removed the old value, so add back the value that the dict has now.
         adjust_checksum(self, 1, key, self.dict:get(key))
         return nil, "memory", err
     end
     adjust_checksum(self, 1, key, value)
-    preload_list.add(self.meta, key)
-    self.pointed = true
+    preload_list.add(self.meta, key) -- maintains the list of certificates that workers load in advance
+    self.has_set_pointer = true
     return true
 end
 
@@ -149,7 +156,7 @@ operations[record.DELETE] = function(self, key)
 end
 
 operations[record.DROP] = function(self, key)
-    if not self.committed or not find(key, HASH) then
+    if not self.committed or not find(key, HASH_PATTERN) then
         return nil, "record", "a drop before the commit, or of no hash"
     end
     drop_body(self, key)
@@ -200,7 +207,7 @@ end
 
 --- Remove the bodies that a failed push has added. This is only done if the push has set no pointer, so nothing refers to them.
 function _M:undo()
-    if not self.pointed and not self.committed then
+    if not self.has_set_pointer and not self.committed then
         with_checksum(self, drop_added)
     end
 end

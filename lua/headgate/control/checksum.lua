@@ -16,6 +16,7 @@ local MODULUS = 2 ^ 32
 --- @treturn number|nil the checksum, if it is known
 function _M.read(dict, meta)
     local revision, sum = match(dict:get(KEY) or "", "^(%d+) (%d+)$")
+    -- A checksum that was stored for another revision is out of date.
     return tonumber(revision) == (meta:get("revision") or 0) and tonumber(sum) or nil
 end
 

@@ -37,6 +37,8 @@ function _M.new(deps)
             return ngx.exit(400)
         end
         socket:settimeout(IDLE_MS)
+        -- Send the 101 response first, and then each received byte. A proxy without listeners cannot serve traffic, so it
+        -- sends nothing. After an I/O error or a timeout, next_output is nil and the loop ends.
         local next_output = deps.config.listeners ~= 0 and UPGRADE_RESPONSE
         while next_output and (deps.meta:get("revision") or 0) > 0 and not retired() and can_accept() do
             next_output = socket:send(next_output) and socket:receive(1)

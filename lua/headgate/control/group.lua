@@ -28,10 +28,14 @@ function _M.new(deps, reply)
     local shared = ngx.shared
 
     local function put_records()
-        local host_count, quota_file, processed, failure = whole_number(ngx.req.get_uri_args().hosts) or 2, "", 0, nil
+        -- ?hosts= is the number of hosts that currently share the rate limits. There are at least the sender and this host.
+        local host_count = whole_number(ngx.req.get_uri_args().hosts) or 2
+        local quota_file, processed, failure = "", 0, nil
+        -- An "origin" is the random ID under which a host reports its quota counts. merge() ignores this host's own counts.
         local own_origin = quotas and quotas:origin()
         -- Each record has a text and two numbers, whose meaning depends on its kind:
-        --   RATE: text selects the store; a and b are the step and the depth of the rate limiter's bucket
+        --   RATE: text is the namespace; a is the usage to add to the rate limiter's bucket, in microseconds;
+        --     b is the bucket's capacity, in milliseconds
         --   QUOTA: text is the quota file ("" repeats the previous file); a is one host's count; b is the end of the period
         --   other kinds: text is the value (for a logout, its namespace); a is the TTL in seconds
         for kind, key, text, a, b in records.each(reply.body() or "") do
@@ -44,13 +48,14 @@ function _M.new(deps, reply)
             elseif kind == records.TICKET_KEY then
                 tickets.store(dict, text, a)
             elseif kind == records.LOGIN and text ~= "" and logout.is_key(key) then
+                -- A LOGIN record is either a logout or a refreshed session, depending on its key. This record is a logout.
                 deps.stores:open("logouts", text):set(key, true, a)
-            elseif kind == records.LOGIN and logout.is_key(key) then -- from a host of release 0.3
+            elseif kind == records.LOGIN and logout.is_key(key) then -- a logout from release 0.3, without a namespace
                 deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, a)
                 shared.headgate_logins:set(key, text, a) -- a fallback in case the store's share is full
-            elseif kind == records.LOGIN then
+            elseif kind == records.LOGIN then -- a refreshed session
                 shared.headgate_logins:set(key, text, a)
-            elseif kind == records.BINDING then
+            elseif kind == records.BINDING then -- session affinity: binds a client IP to an endpoint
                 client_address.bind(shared.headgate_clients, key, text, a, deps.now())
             end
             processed = processed + 1
@@ -67,9 +72,10 @@ function _M.new(deps, reply)
     -- Send one page of records. The first line is "<origin> <next cursor>". Only the first page contains the ticket keys.
     local function get_records()
         local args, out = ngx.req.get_uri_args(), buffer.new()
+        -- ?cursor= is empty for the first page. ?skip= lists the origins whose quota counts the caller does not need.
         local cursor, skip = tostring(args.cursor or ""), tostring(args.skip or "")
         for key, seconds in pairs(cursor == "" and tickets.all(dict) or {}) do
-            if #out < PAGE_BYTES / 2 then
+            if #out < PAGE_BYTES / 2 then -- leave room for the quota counts
                 records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0)
             end
         end

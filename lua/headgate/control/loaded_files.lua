@@ -31,8 +31,10 @@ end
 -- @treturn table for each path, true if the file was deleted or replaced after nginx had loaded it
 local function binaries()
     local replaced = {}
+    -- Match the executable mappings, such as "7f00-7f80 r-xp 0000 08:01 1234 /usr/lib/libssl.so.3 (deleted)".
     for name in (read("/proc/self/maps") or ""):gmatch(" r%-xp [^/\n]+(/[^\n]+)") do
         local path, deleted_suffixes = name:gsub(" %(deleted%)$", "")
+        -- Skip anonymous memory, which has a path but no file on disk.
         if not path:find("^/memfd:") and not path:find("^/dev/zero") then
             replaced[path] = replaced[path] or deleted_suffixes > 0
         end

@@ -9,6 +9,7 @@ local match = string.match
 
 local _M = {}
 
+-- The HTTP status for each error code: a malformed request, a full shared dict, or another version of the data format.
 local STATUS_BY_ERROR = { record = 400, memory = 507, schema = 409 }
 
 --- Parse the headers of a push.
@@ -43,12 +44,18 @@ function _M.read_push(header)
 end
 
 --- Create the handler.
--- @tparam table deps the dependencies of the control API, documented in api.lua
+-- @tparam table deps
+--   ngx: the nginx API
+--   dict: the shared dict with the configuration
+--   meta: the shared dict with metadata, such as the current revision
+--   now: returns monotonic seconds
+--   state: this worker's view of the configuration
+--   on_replace: an optional callback that runs before a stored object changes
 -- @tparam table reply answer() sends a JSON response, refuse() sends an error, and body() reads the request body
 -- @treturn function
 function _M.new(deps, reply)
     local ngx, dict, meta = deps.ngx, deps.dict, deps.meta
-    local answer, refuse = reply.answer, reply.refuse
+    local send_json, send_error = reply.answer, reply.refuse
     local lock = push_lock.new(meta, deps.now)
 
     --- Check that the push is newer than the committed revision, and builds on it.
@@ -63,15 +70,18 @@ function _M.new(deps, reply)
         return true
     end
 
+    -- Write the records of one part to the dicts, and send the response. One record of each push is the "commit", which makes
+    -- the new revision current. Deletions follow the commit, so the commit need not be in the last part.
     local function apply_part(push, body)
         local applier = apply.new({
             dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
+            -- If the new revision is already current, an earlier part contained the commit.
             committed = push.part > 1 and meta:get("revision") == push.revision,
             on_replace = deps.on_replace,
         })
         local ok, kind, err = applier:all(body)
         if applier.committed then
-            deps.state:refresh()
+            deps.state:refresh() -- tells all workers about the change
         end
         if ok and push.part == push.parts and not applier.committed then
             ok, kind, err = nil, "record", "the push has no commit"
@@ -79,42 +89,43 @@ function _M.new(deps, reply)
         if not ok then
             applier:undo()
             lock:release()
-            return refuse(STATUS_BY_ERROR[kind], kind, { message = err })
+            return send_error(STATUS_BY_ERROR[kind], kind, { message = err })
         end
         if applier.committed then
             meta:safe_set("pusher", push.pusher)
         end
         if push.part == push.parts then
             lock:release()
-            return answer(200, { revision = push.revision })
+            return send_json(200, { revision = push.revision })
         end
-        return answer(202, { revision = meta:get("revision") or 0 })
+        return send_json(202, { revision = meta:get("revision") or 0 })
     end
 
     return function()
         local headers = ngx.req.get_headers()
         local push, err = _M.read_push(function(name) return headers[name] end)
         if not push then
-            return refuse(400, "record", { message = err })
+            return send_error(400, "record", { message = err })
         end
         if push.schema ~= schema.NUMBER then
-            return refuse(409, "schema", { message = "schema " .. schema.NUMBER .. " is ours" })
+            return send_error(409, "schema", { message = "schema " .. schema.NUMBER .. " is ours" })
         end
         local body = reply.body()
         if not body then
-            return refuse(413, "record", {
+            return send_error(413, "record", {
                 message = "the part is larger than the buffer; send smaller parts",
             })
         end
+        -- Only one push may be in progress. The sender keeps the lock from its first part to its last part.
         local ok, reason, lock_holder = lock:take(push)
         if not ok then
-            return refuse(reason == "memory" and 507 or 409, reason, { pusher = lock_holder })
+            return send_error(reason == "memory" and 507 or 409, reason, { pusher = lock_holder })
         end
         if push.part == 1 then
             ok, reason = check_revision(push)
             if not ok then
                 lock:release()
-                return refuse(409, reason, { pusher = meta:get("pusher") })
+                return send_error(409, reason, { pusher = meta:get("pusher") })
             end
         end
         return apply_part(push, body)

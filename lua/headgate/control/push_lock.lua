@@ -20,6 +20,7 @@ local function format_entry(self, push, part)
     return push.pusher .. " " .. push.revision .. " " .. part .. " " .. self.now() + TIMEOUT_SECONDS
 end
 
+-- Return the sender ID, the revision and the last received part, or nothing if the lock is free or has expired.
 local function current_holder(self)
     local pusher, revision, part, deadline =
         match(self.meta:get(KEY) or "", "^(%S+) (%d+) (%d+) (%S+)$")
@@ -29,7 +30,7 @@ local function current_holder(self)
 end
 
 --- Take or renew the lock for a part of a push.
--- @tparam table push pusher, revision, part
+-- @tparam table push has the fields pusher (the sender's ID), revision, and part (counted from 1)
 -- @treturn[1] boolean true
 -- @treturn[2] nil
 -- @treturn[2] string "busy" if another sender holds the lock, "base" if the previous part is missing, or "memory" if the dict is full
@@ -48,7 +49,7 @@ function _M:take(push)
     if pusher and pusher ~= push.pusher then
         return nil, "busy", pusher
     end
-    -- The same pusher may start again at any time.
+    -- The holder may restart with part 1 at any time. Any later part must directly follow the previous part of the same revision.
     if push.part > 1 and (revision ~= push.revision or part ~= push.part - 1) then
         return nil, "base", pusher
     end

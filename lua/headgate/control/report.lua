@@ -12,8 +12,11 @@ local MAX_ERRORS = 20
 -- so the error must expire before the alert for a degraded status fires.
 local REQUEST_ERROR_SECONDS = 180
 
---- Create a report. The worker sets the fields pid and generation when it starts. It may also set failing_tasks
--- (see pdk.report_tasks) and on_leave, a function that is called once when the worker begins to shut down.
+--- Create a report. The worker sets these fields afterwards:
+--   pid: its process ID
+--   generation: the version of nginx.conf that it runs
+--   failing_tasks: optional; its background tasks that are failing
+--   on_leave: optional; called once when the worker begins to shut down
 -- @tparam table deps
 --   meta: the shared dict that stores the reports
 --   now: returns monotonic seconds
@@ -22,42 +25,44 @@ local REQUEST_ERROR_SECONDS = 180
 function _M.new(deps)
     return setmetatable({
         meta = deps.meta, now = deps.now, encode = deps.encode, leaving = deps.leaving,
-        pid = 0, generation = "", revision = 0, errors = {}, ends = {}, -- ends holds the expiry times of temporary errors
+        pid = 0, generation = "", revision = 0,
+        errors = {}, -- the error message for each pointer
+        expires_at = {}, -- for each pointer with a temporary error, the time at which the error expires
     }, mt)
 end
 
 --- Remember that an object cannot be used.
 function _M:failed(pointer, err)
-    self.errors[pointer], self.ends[pointer] = err, nil
+    self.errors[pointer], self.expires_at[pointer] = err, nil
 end
 
 --- Record a temporary error for an object that made one request fail. It never replaces a permanent error.
 function _M:request_failed(pointer, err)
-    if self.ends[pointer] or not self.errors[pointer] then
-        self.errors[pointer], self.ends[pointer] = err, self.now() + REQUEST_ERROR_SECONDS
+    if self.expires_at[pointer] or not self.errors[pointer] then
+        self.errors[pointer], self.expires_at[pointer] = err, self.now() + REQUEST_ERROR_SECONDS
     end
 end
 
 --- Forget the error of an object.
 function _M:fine(pointer)
-    self.errors[pointer], self.ends[pointer] = nil, nil
+    self.errors[pointer], self.expires_at[pointer] = nil, nil
 end
 
---- Write the report.
+--- Store the report in the shared dict under "w/<pid>", and forget the expired errors.
 -- @treturn[1] boolean true
 -- @treturn[2] nil
 -- @treturn[2] string error
 function _M:write()
     local errors = {}
     for pointer, err in pairs(self.errors) do
-        if self.ends[pointer] and self.ends[pointer] <= self.now() then
+        if self.expires_at[pointer] and self.expires_at[pointer] <= self.now() then
             self:fine(pointer)
         elseif #errors < MAX_ERRORS then
             errors[#errors + 1] = pointer .. ": " .. err
         end
     end
     table.sort(errors)
-    local leaving = self.leaving and self.leaving() or nil
+    local leaving = self.leaving and self.leaving() or nil -- nil instead of false omits the field from the JSON
     if leaving and self.on_leave then
         self.on_leave()
         self.on_leave = nil

@@ -12,9 +12,11 @@ local TICKS_PER_COUNT = 5
 -- The dicts that reject new entries when they are full. For the caches, being full is normal,
 -- and the daemon enlarges the dict of the pushed state by itself.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
+-- Keys in the shared dict `meta`. The worker's ID is appended to the first key.
 local OPEN_FILES, DROPPED_LINES = "open files/", "dropped log lines"
 
 -- Convert a worker's connection counts to the report's format. `users` maps each consumer of a resource to the amount that it uses.
+-- `refused` is true if load was recently shed because the resource ran out.
 local function connection_usage(worker_usage)
     if not worker_usage then
         return nil
@@ -37,6 +39,7 @@ local function dict_usage(shared)
     return usage
 end
 
+-- Each Kubernetes namespace has its own share of a store. For each kind of store, report the namespace closest to its limit.
 local function store_shares(stores)
     local usage = {}
     for kind, share in pairs(stores:usage()) do
@@ -73,6 +76,7 @@ function _M.new(deps)
 
     --- Count the lines that a log has lost.
     function self.dropped_lines(log, lines)
+        -- new() returns a function that adds to the Prometheus counter of this log.
         filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log)(lines)
         meta:safe_add(DROPPED_LINES, 0)
         meta:incr(DROPPED_LINES, lines)
@@ -101,16 +105,16 @@ function _M.new(deps)
         return highest
     end
 
-    -- Return the upstream for which nginx recently ran out of source ports, or nil.
+    -- Return the upstream for which nginx recently ran out of source ports, or nil. The load balancer writes these two keys.
     local function upstream_without_ports()
         local at = meta:get("source port error at")
-        if at and math.abs(ngx.time() - at) < RECENT_SECONDS then
+        if at and math.abs(ngx.time() - at) < RECENT_SECONDS then -- abs() allows for a clock that was set back
             return meta:get("source port error upstream")
         end
         return nil
     end
 
-    --- @treturn table the fields of luapush.Resources
+    --- @treturn table the response body, which the daemon decodes into the Go type luapush.Resources
     function self.report()
         return {
             usage = {

@@ -11,6 +11,7 @@ typedef struct { long tv_sec; long tv_nsec; } headgate_timespec;
 int clock_gettime(int clock, headgate_timespec *time);
 ]]
 
+-- The IDs of Linux's CLOCK_MONOTONIC and CLOCK_PROCESS_CPUTIME_ID.
 local MONOTONIC, PROCESS_CPU = 1, 2
 local SLEEP_SECONDS = 0.001
 

@@ -30,6 +30,7 @@ local function read_batch(file, crc32)
     if #header < HEADER_BYTES or sub(header, 1, 4) ~= _M.BATCH_MAGIC then
         return nil, "a batch header is damaged"
     end
+    -- The header's fields start at these 1-based offsets: flags 5, revision 9, length 17, crc 21.
     local length = u32(header, 17)
     if length > MAX_PAYLOAD_BYTES then
         return nil, "a batch is too long"
@@ -38,12 +39,14 @@ local function read_batch(file, crc32)
     if not payload or #payload < length then
         return nil, "the last batch is cut short"
     end
+    -- The CRC covers the flags, the revision, the length and the payload.
     if crc32(sub(header, 5, 20) .. payload) ~= u32(header, 21) then
         return nil, "a checksum is wrong"
     end
     return { payload = payload, last = u32(header, 5) % 2 == LAST_BATCH_FLAG }
 end
 
+-- Check that the first record of a push states the format version ("schema") that this code reads.
 local function starts_with_schema(payload)
     local op, key, value = record.parse(payload, 1)
     if op ~= record.BODY or key ~= record.SCHEMA_KEY then
@@ -55,6 +58,7 @@ local function starts_with_schema(payload)
     return true
 end
 
+-- Write the batches of one push to the dicts. The push must contain a commit record, which makes its revision current.
 local function apply_push(dicts, batches)
     local ok, err = starts_with_schema(batches[1])
     if not ok then
@@ -120,6 +124,7 @@ function _M.load(deps)
     if pushes == 0 then
         -- The first push may have failed halfway. An empty state is better than a partial state.
         deps.dict:flush_all()
+        -- flush_all() only marks the entries as expired. This call frees their memory.
         deps.dict:flush_expired()
         return { from = "empty", revision = 0, error = err }
     end

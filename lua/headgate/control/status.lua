@@ -14,18 +14,28 @@ local _M = {}
 local KEYS_PER_WRITE = 1000
 
 --- Create the handlers.
--- @tparam table deps the dependencies of the control API, documented in api.lua
+-- @tparam table deps
+--   ngx: the nginx API
+--   dict, meta: the shared dicts for the configuration and for its metadata
+--   config: the settings from nginx.conf
+--   state: this worker's view of the configuration; refresh() returns the current revision
+--   encode, decode: the JSON codec
+--   now: returns monotonic seconds
+--   siblings: returns a function(pid) that reports whether a worker is alive, and whether that result is certain
+--   master_pid: returns the PID of nginx's master process
+--   nginx_version: the version to report
 -- @tparam table reply its function answer(status, body) sends a JSON response
 -- @treturn function the handler of GET /v1/state
 -- @treturn function the handler of GET /v1/keys
 function _M.new(deps, reply)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
-    local answer = reply.answer
+    local send_json = reply.answer
 
     --- Decide whether to list a worker. A worker that certainly exists and is not shutting down is listed even if its report is old,
     -- so that the daemon can see that it hangs.
     local function is_listed(worker, now, is_alive)
         local alive, certain = is_alive(worker.pid)
+        -- `worker` is the worker's last report: `at` is the time when it was written, and `leaving` is true during shutdown.
         return alive and (certain and not worker.leaving or now - worker.at <= report.KEEP_SECONDS)
     end
 
@@ -47,6 +57,7 @@ function _M.new(deps, reply)
                 seenMs = math.max(0, math.floor((now - worker.at) * 1000)), leaving = worker.leaving,
                 failingTasks = worker.failing_tasks,
             })
+            -- json.with() appends a member to an encoded object. The normal encoder would write an empty list as {}.
             list[i] = json.with(object, "errors", json.list(worker.errors or {}, encode))
         end
         return json.list(list)
@@ -55,17 +66,20 @@ function _M.new(deps, reply)
     local function get_state()
         local crash_count, last_crash_ms = crashes.read(meta, deps.now())
         local object = encode({
+            -- `boot` is a random ID that changes when the configuration dict is recreated. `generation` is the version of nginx.conf.
             boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = deps.config.build,
             generation = deps.config.generation, listeners = deps.config.listeners,
             revision = deps.state:refresh(), checksum = checksum.read(dict, meta),
             nginxVersion = deps.nginx_version, masterPid = deps.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
-            pusher = meta:get("pusher") or "",
+            pusher = meta:get("pusher") or "", -- the ID of the process that sent the last update
+            -- Tell the daemon that it may send large access checks as separate objects. Release 0.3 does not support that.
             storedChecks = true,
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })
+        -- "loaded" is JSON that says whether nginx restored its configuration from disk when it started.
         object = json.with(object, "loaded", meta:get("loaded") or "{}")
-        return answer(200, json.with(object, "workers", encode_workers()))
+        return send_json(200, json.with(object, "workers", encode_workers()))
     end
 
     -- Format a line of GET /v1/keys: "body/<hash>" for an object's content, "<kind>/<name> <hash>" for its name, and "" for other keys.

@@ -15,6 +15,8 @@ local _M = {}
 local REQUEST, ADDRESS = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
 local FILE_HEADER, ETAG_OFFSET = ffi.typeof("headgate_cache_head *"), ffi.offsetof("headgate_cache_head", "etag")
 
+-- Return the request's ngx_http_cache_t, if it has one. Here and below, the result goes through a local variable to avoid a
+-- tail call, which LuaJIT could not compile.
 local function current_entry()
     local entry = entry_of(cast(REQUEST, get_request()))
     return entry
@@ -40,7 +42,9 @@ end
 -- @tparam number stale_if_error for how many seconds the expired response may be served while the backend fails
 -- @tparam string|nil vary replaces the Vary header that nginx has recorded; at most 128 bytes
 function _M.keep(fresh_until, stale_while_updating, stale_if_error, vary)
+    -- nginx keeps a pointer to the Vary text, so the text must be copied into the request's memory pool.
     local entry, vary_copy = current_entry(), vary and allocate(#vary)
+    -- Store nothing if the request has no cache entry, or if the allocation has failed.
     if not entry or vary and not vary_copy then
         return
     end

@@ -25,9 +25,10 @@ end
 -- @treturn string|nil nil if the address is unknown, or on a Unix socket
 function _M.destination()
     local socket, connection = current_socket()
+    -- Accept only IPv4 and IPv6 sockets. On a wildcard listener, the C call makes nginx look up the actual local address.
     if socket and (socket.local_socklen == SOCKADDR_IN_BYTES or socket.local_socklen == SOCKADDR_IN6_BYTES)
         and C.ngx_connection_local_sockaddr(connection, nil, 0) == 0 then
-        local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen)
+        local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call
         return bytes
     end
     return nil
