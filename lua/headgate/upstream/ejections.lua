@@ -1,13 +1,6 @@
---- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
--- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
---
--- A worker announces a change by publishing an event. Events are numbered keys in the dict, and the latest number is also in
--- shared memory. Workers read that number whenever they pick a peer (1 ns), and read the events only if it has changed.
--- So the very next request already knows about another worker's ejection.
---
--- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
--- workers report them only for peers that an event has asked them to "watch".
+--- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
+-- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"
 
 local ceil, floor, match = math.ceil, math.floor, string.match
@@ -20,6 +13,7 @@ local FAILURE_SECONDS = 600
 local EVENT_SECONDS = 60
 -- After a failure, workers watch the peer for this long, and then until their next success.
 local WATCH_SECONDS = 5
+-- A worker that is more than this many events behind does not read them one by one.
 local MAX_EVENTS = 256
 -- A back-off is randomly extended by up to this fraction, so that peers that were ejected together do not return together.
 local JITTER = 0.2
@@ -35,12 +29,13 @@ _M.HUNG = 2
 --- Create a worker's view of the shared ejections.
 -- @tparam table deps
 --   dict      the shared dict for the state of peers
---   counters  see shared/counters.lua
+--   counters  the shared memory with the number of the latest event; see shared/counters.lua
 --   now       function() returns monotonic seconds
 --   random    math.random
 function _M.new(deps)
     return setmetatable({
-        dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, seen = 0,
+        dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
+        seen = 0, -- the number of the last event that this worker has read
     }, mt)
 end
 
@@ -87,7 +82,8 @@ end
 -- @tparam string key of the peer
 -- @treturn number failures in a row, of all workers; 1 when they cannot be counted
 function _M:failure(key)
-    local dict, name, _, expired = self.dict, "failures/" .. key, failures_of(self, key)
+    local dict, name = self.dict, "failures/" .. key
+    local _, expired = failures_of(self, key)
     if expired then
         dict:delete(name)
     end
@@ -114,8 +110,9 @@ end
 
 --- How often a peer was ejected recently. The count ends after a long healthy time.
 local function recent_ejections(self, key)
-    local ejection_count, ends = self.dict:get("times/" .. key)
-    return ejection_count and self.now() < (ends or 0) and ejection_count or 0
+    -- The entry's flags hold the time at which the count is forgotten.
+    local ejection_count, forget_at = self.dict:get("times/" .. key)
+    return ejection_count and self.now() < (forget_at or 0) and ejection_count or 0
 end
 
 --- Eject a peer.
@@ -129,19 +126,20 @@ function _M:eject(key, policy, now)
     local ejection_count = recent_ejections(self, key) + 1
     local seconds = self:back_off(ejection_count, policy)
     local ends_at = now + seconds
-    local ok, err = dict:safe_add(name, ends_at, seconds + CLOCK_JUMP)
-    if not ok and err == "exists" then
+    local stored, err = dict:safe_add(name, ends_at, seconds + CLOCK_JUMP)
+    if not stored and err == "exists" then
         local existing_end = self:ejected(key)
         if existing_end then
             return existing_end, nil
         end
-        ok = dict:safe_set(name, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
+        stored = dict:safe_set(name, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
     end
-    -- If the dict is full, the ejection is not published and applies only in this worker.
-    local remembered = seconds + policy.max
-    dict:safe_set("times/" .. key, ejection_count, remembered + CLOCK_JUMP, ceil(now + remembered))
+    -- Remember the count until the peer has been back for as long as the longest back-off.
+    local remember_seconds = seconds + policy.max
+    dict:safe_set("times/" .. key, ejection_count, remember_seconds + CLOCK_JUMP, ceil(now + remember_seconds))
     dict:delete("failures/" .. key)
-    if ok then
+    -- If the dict is full, the ejection is not published and applies only in this worker.
+    if stored then
         self:publish(key)
     end
     return ends_at, ejection_count
@@ -170,7 +168,7 @@ end
 --- @treturn number|nil the end of the peer's latest ejection, which may be in the past
 -- @treturn number|nil its stage, if the peer was silent
 function _M:latest(key)
-    local ends_at, stage = self.dict:get("ejected/" .. key)
+    local ends_at, stage = self.dict:get("ejected/" .. key) -- the stage is stored in the entry's flags
     return ends_at, stage ~= 0 and stage or nil
 end
 
@@ -203,6 +201,7 @@ function _M:news(on_event)
     local last = self.dict:get("events") or 0
     local from = self.seen + 1
     self.seen = last
+    -- Repair the copy in shared memory. Two workers that publish at once may have written their numbers in the wrong order.
     if self.counters:events() ~= last then
         self.counters:set_events(last)
     end

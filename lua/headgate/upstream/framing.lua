@@ -1,6 +1,4 @@
---- Rejects backend responses whose end a client could not detect. nginx 1.22 forwards a status below 200 as the final response,
--- followed by whatever the backend sends next, and treats anything that is not HTTP as an HTTP/0.9 body. A client that reuses
--- its connection, such as a CDN, would mistake those bytes for the response to another request.
+--- The status 9, with which nginx reports a response that is not HTTP.
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
 local reasons = require "headgate.telemetry.reason"
 
@@ -24,6 +22,7 @@ function _M.new(deps)
         if status >= MIN_FINAL_STATUS then
             return
         end
+        -- 101 is valid if the request has asked for an upgrade. $headgate_upgrade is the Upgrade header that the backend received.
         if status == SWITCHING_PROTOCOLS and (get("headgate_upgrade") or "") ~= "" then
             return
         end
@@ -33,6 +32,7 @@ function _M.new(deps)
             -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection.
             return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
+        -- reasons.exit() ends the request, and records the given reason for the logs.
         return reasons.exit(ngx, BAD_GATEWAY, "invalid-response")
     end
 end

@@ -7,6 +7,12 @@
 --
 -- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at
 -- first, and it returns as soon as it responds to a probe.
+--
+-- A `runtime` is this worker's state of one upstream (runtime.lua). Its lists `ready` and `draining` hold peers with these fields:
+--   blocked     true if the peer gets no new requests, for example because it is ejected or at its concurrency limit
+--   until_when  when its ejection ends; nil if it is not ejected
+--   silence     set if this module has ejected it: PAUSED while it keeps its sticky sessions, and HUNG after that
+--   gone        true if it was removed from the upstream
 local HUNG = require("headgate.upstream.ejections").HUNG
 local PAUSED = require("headgate.upstream.ejections").PAUSED
 local base = require "headgate.upstream.runtime"
@@ -36,7 +42,7 @@ local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 
 --- Create the hang detector of a worker.
 -- @tparam table deps
---   peers      the state of all upstreams; see peers.lua
+--   peers      the registry (peers.lua) with all runtimes, the shared dict, the clock and the ejections of all workers
 --   ngx        the ngx API
 --   semaphore  ngx.semaphore
 --   send       function(address, target) sends a probe; see probe.lua
@@ -44,19 +50,20 @@ local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 function _M.new(deps)
     return setmetatable({
         peers = deps.peers, ngx = deps.ngx, semaphore = deps.semaphore, send = deps.send, later = deps.later,
-        upstreams = {}, running = 0,
+        upstreams = {}, -- the pending work for each runtime; see work_of()
+        running = 0, -- the number of timers that are running checks
     }, mt)
 end
 
 --- Return the pending work for one upstream:
---   order    the suspects that await a check, oldest first
+--   queue    the suspects that await a check, oldest first
 --   targets  for each of them, the protocol and Host of its probe (probe.target)
 --   hung     the same for the peers that were found to hang, which are checked again and again
 --   running  the number of timers that are checking this upstream
 local function work_of(self, runtime)
     local work = self.upstreams[runtime]
     if not work then
-        work = { targets = {}, order = {}, hung = {}, running = 0 }
+        work = { targets = {}, queue = {}, hung = {}, running = 0 }
         self.upstreams[runtime] = work
     end
     return work
@@ -65,7 +72,7 @@ end
 local function schedule(work, peer, target)
     if not work.targets[peer] then
         work.targets[peer] = target
-        work.order[#work.order + 1] = peer
+        work.queue[#work.queue + 1] = peer
     end
 end
 
@@ -74,6 +81,7 @@ local function add_suspect(self, runtime, peer, get)
     schedule(work, peer, work.targets[peer] or probe.target(get))
 end
 
+-- Report whether ejections are enabled for the upstream, and another peer could take over.
 local function may_eject(runtime)
     return not runtime.ejection.off and #runtime.ready + #runtime.draining > 1
 end
@@ -104,10 +112,11 @@ end
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
 -- is not probed: it may be merely busy, and it gets no further requests anyway.
 local function send_within_limits(self, runtime, peer, target)
-    if not runtime.bounded then
+    if not runtime.bounded then -- the upstream has no concurrency limit
         return self.send(peer.address, target)
     end
     local result = "skipped"
+    -- Take a place within the limit of the whole upstream, and then within the limit of the peer.
     if runtime.admission:try_enter() then
         if runtime:enter(peer) then
             result = self.send(peer.address, target)
@@ -124,6 +133,7 @@ local function probe_others(self, runtime, suspect, target)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
+            -- Compare only with peers that get traffic. In a multi-cluster upstream, a cluster with weight 0 is not in use.
             local in_use = not peer.cluster or peer.cluster.in_use
             if peer ~= suspect and in_use and not peer.blocked and not peer.until_when then
                 others[#others + 1] = peer
@@ -154,9 +164,11 @@ local function probe_suspect(self, runtime, peer, target)
             probe_done:post(1)
         end
     end)
+    -- Stage 1: the suspect alone. wait() returns true if its probe has ended in time.
     if probe_done:wait(ALONE_SECONDS) then
         return result
     end
+    -- Stage 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
     local ejections = self.peers.ejections
     local watched_since = self.peers.now()
     ejections:watch(key_of(runtime, peer))
@@ -164,6 +176,7 @@ local function probe_suspect(self, runtime, peer, target)
     if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
+    -- Stage 3: extra time for the suspect. Responses of other peers no longer count.
     local other_responded = others and others.responded
     if probe_done:wait(EXTRA_SECONDS) then
         return result
@@ -173,49 +186,53 @@ local function probe_suspect(self, runtime, peer, target)
 end
 
 --- Eject a peer that has failed a check, or keep it out for longer.
-local function eject_or_extend(peers, runtime, peer)
+local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
-    local until_when = peers.now() + EJECT_SECONDS
+    local until_when = registry.now() + EJECT_SECONDS
     if peer.until_when then
+        -- The peer is already ejected. It keeps its sticky sessions only until it has been silent for KEEP_SESSIONS_SECONDS.
         local paused = peer.silence == PAUSED
-            and peers.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
+            and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
         runtime:set_silence(peer, math.max(peer.until_when, until_when), paused and PAUSED or HUNG)
         return
     end
-    peers.ejections:begin_silence(key)
+    registry.ejections:begin_silence(key)
     runtime:set_silence(peer, until_when, PAUSED)
-    runtime:note("ejections")
-    peers.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
+    runtime:note("ejections") -- for the metrics
+    registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
         "while other endpoints do: it gets only the requests of its sticky sessions")
 end
 
 -- Check a suspect, unless another worker has done so in this period, and eject or restore it according to the result.
--- peer.until_when is the end of the peer's ejection, if any. peer.silence is PAUSED or HUNG if this module has ejected it.
 local function check_suspect(self, runtime, work, peer, target)
-    local peers = self.peers
+    local registry = self.peers
     local key = key_of(runtime, peer)
-    local period = math.floor(peers.now() / INTERVAL_SECONDS)
-    local backs_off = peer.until_when and not peer.silence
-        and peer.until_when - peers.now() > RECHECK_SECONDS
-    if peer.gone or backs_off
-        or not peers.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
+    local period = math.floor(registry.now() / INTERVAL_SECONDS)
+    -- A peer that was ejected after failed requests needs no check until shortly before it returns.
+    local stays_ejected = peer.until_when and not peer.silence
+        and peer.until_when - registry.now() > RECHECK_SECONDS
+    -- Only the first worker that adds this period's key runs the check.
+    if peer.gone or stays_ejected
+        or not registry.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
         return
     end
     local result, other_responded = probe_suspect(self, runtime, peer, target)
-    runtime:look()
+    runtime:look() -- applies the ejections that other workers have published during the probe
     if result == "timeout" then
-        peers.dict:safe_set("hung/" .. key, peers.now(), VERDICT_SECONDS)
+        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS)
         if other_responded and not peer.gone then
-            eject_or_extend(peers, runtime, peer)
+            eject_or_extend(registry, runtime, peer)
         end
     else
-        peers.dict:delete("hung/" .. key)
+        registry.dict:delete("hung/" .. key)
     end
     if result == "responded" and peer.silence then
-        peers.ejections:success(key)
-        runtime:set_silence(peer, peers.now(), peer.silence)
+        -- The peer has recovered. Reset its failures, let its ejection end now, and apply that end in this worker.
+        registry.ejections:success(key)
+        runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:look()
     end
+    -- While the peer is ejected for hanging, tick() schedules further checks.
     work.hung[peer] = peer.silence and target
 end
 
@@ -223,8 +240,8 @@ end
 -- upstream with many hung peers cannot keep the timers from the other upstreams.
 local function run_checks(_, self, runtime, work)
     local deadline = self.peers.now() + 1
-    while work.order[1] and self.peers.now() < deadline and not self.ngx.worker.exiting() do
-        local peer = table.remove(work.order, 1)
+    while work.queue[1] and self.peers.now() < deadline and not self.ngx.worker.exiting() do
+        local peer = table.remove(work.queue, 1)
         local ok, err = pcall(check_suspect, self, runtime, work, peer, work.targets[peer])
         work.targets[peer] = nil
         if not ok then
@@ -236,7 +253,7 @@ local function run_checks(_, self, runtime, work)
 end
 
 local function start_checks(self, runtime, work)
-    local timers = math.min(#work.order, MAX_CHECKS_PER_UPSTREAM - work.running,
+    local timers = math.min(#work.queue, MAX_CHECKS_PER_UPSTREAM - work.running,
         MAX_CHECKS - self.running)
     for _ = 1, timers do
         if self.later(0, run_checks, self, runtime, work) then
@@ -252,13 +269,14 @@ function _M:tick()
     local due = {}
     for runtime, work in pairs(self.upstreams) do
         for peer, target in pairs(work.hung) do
+            -- Stop checking when the ejection is over, or when the upstream was deleted.
             if peer.until_when and self.peers.runtimes[runtime.id] == runtime then
                 schedule(work, peer, target)
             else
                 work.hung[peer] = nil
             end
         end
-        if work.order[1] then
+        if work.queue[1] then
             due[#due + 1] = runtime
         elseif work.running == 0 then
             self.upstreams[runtime] = nil

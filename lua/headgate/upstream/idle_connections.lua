@@ -18,7 +18,8 @@ local SURPLUS_AFTER_SHARE = 1 / 15
 -- @treturn function to be called once a second; it may yield
 function _M.new(deps)
     local ticks = 0
-    -- By the ID of an idle connection: how much of its timeout was left when it was first seen.
+    -- For each idle connection, by its ID: how much of its timeout was left when a scan first saw it. The ID changes whenever a
+    -- request uses the connection. Each scan fills a new table, so that connections that are gone are forgotten.
     local first_ms_left = {}
     local previous_ms_left = {} -- the same, from the scan before
 
@@ -30,8 +31,10 @@ function _M.new(deps)
         return kept_id ~= nil and kept_id ~= idle.id
     end
 
+    -- Each element of the batch has the fields connection, id, and ms_left, the time until its idle timeout.
     local function close_surplus(batch)
         for _, idle in ipairs(batch) do
+            -- The time that was left at first sight stands for the full timeout. The difference to ms_left is the idle time.
             local timeout = previous_ms_left[idle.id] or idle.ms_left
             first_ms_left[idle.id] = timeout
             if timeout - idle.ms_left >= timeout * SURPLUS_AFTER_SHARE and is_surplus(idle) then
@@ -48,6 +51,7 @@ function _M.new(deps)
         return deps.connections.list_idle(from, limit)
     end
 
+    -- scan() passes the idle connections to close_surplus() in batches, and lets requests run in between.
     local scan = timer_scan.new(list, close_surplus, deps.sleep)
     return function()
         ticks = ticks + 1

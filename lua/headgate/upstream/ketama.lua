@@ -28,6 +28,8 @@ end
 -- @tparam number previous_point 0 for the first point
 -- @treturn number from 0 to 2^32 - 1
 function _M.point(address_crc, previous_point)
+    -- bnot undoes the final inversion of the address's CRC. Then there is one step per byte, and a new final inversion. The modulo
+    -- makes the result unsigned.
     return bnot(crc_step(crc_step(crc_step(crc_step(bxor(bnot(address_crc), previous_point)))))) % RING
 end
 

@@ -14,7 +14,7 @@ local _M = {}
 local SUSPECT_AFTER_MS = 1000
 -- The idle timeout of a stream. It equals the idle timeout of a WebSocket (balancer.lua).
 local STREAM_TIMEOUT_MS = 3600 * 1000
--- On a route with a cache, nginx may keep reading after the client has left.
+-- The read timeout of a stream whose client has left. On a route with a cache, nginx may keep reading such a stream.
 local ABANDONED_TIMEOUT_MS = 60 * 1000
 
 --- Report whether a response is a stream. Server-sent events always are.
@@ -36,14 +36,15 @@ end
 --   limited        whether some nginx locations ignore a client that disconnects; see route/limited.lua
 -- @treturn table with tick() and drain()
 function _M.new(deps)
-    local upstreams = deps.handover.upstreams
+    local upstreams = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
     -- For each request that may be a stream, this holds the `kind` for is_stream() until the response begins.
     -- If the response is a stream, it then holds the read deadline that extend_stream() has last set.
     local streams = deps.handover.long_streams
     local self = {}
 
-    local function report_silence(request, id)
-        local runtime = deps.peers.runtimes[id]
+    -- Report the peer of a request that has no response yet. `runtime` is this worker's state of the request's upstream.
+    local function report_silence(request, upstream_id)
+        local runtime = deps.peers.runtimes[upstream_id]
         local peer = runtime and known_of(runtime)[proxied.peer_address(request)]
         if peer then
             deps.hang_detector:suspect(runtime, peer, function(name)
@@ -54,18 +55,20 @@ function _M.new(deps)
 
     --- Extend a stream's read timeout. This is repeated, because nginx restores the route's timeout whenever data arrives.
     local function extend_stream(request, request_key)
+        -- A string means that this is the first look at the response. Forget the request if the response is not a stream.
         if type(streams[request_key]) == "string" and not is_stream(request, streams[request_key]) then
             streams[request_key] = nil
         elseif proxied.client_has_left(request.connection) then
             proxied.shorten_read_timeout(request, ABANDONED_TIMEOUT_MS)
             streams[request_key] = nil
         elseif streams[request_key] ~= proxied.read_deadline(request) then
+            -- The deadline is not the one that was set here: either the stream is new, or nginx has reset the timeout.
             proxied.extend_read_timeout(request, STREAM_TIMEOUT_MS)
             streams[request_key] = proxied.read_deadline(request)
         end
     end
 
-    --- @treturn boolean whether any request is a stream, or may still become one
+    --- Do the three jobs for a batch of requests. Returns whether any of them is a stream, or may still become one.
     local function inspect(request_keys)
         local any_stream = false
         for _, request_key in ipairs(request_keys) do
@@ -85,6 +88,7 @@ function _M.new(deps)
         return any_stream
     end
 
+    -- List a batch of the requests that wait for a peer, starting at the cursor `from`. Without arguments, list all of them.
     local function list(from, limit)
         return proxied.list(upstreams, from, limit)
     end

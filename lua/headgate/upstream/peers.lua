@@ -1,22 +1,23 @@
---- A worker's registry of upstreams and their peers (endpoints). It holds the "runtime" of each upstream, which tracks the health
--- and load of its peers (runtime.lua). It also applies the ejections that other workers publish, and does the periodic maintenance.
+--- An event about a retry budget has this name in the place of a peer's address.
 local BUDGET = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
-require "headgate.upstream.runtime.describe"
+require "headgate.upstream.runtime.describe" -- adds the method describe() to all runtimes
 local members = require "headgate.upstream.runtime.members"
 local requests = require "headgate.upstream.runtime.requests"
 
 local find = string.find
 local ipairs, pairs = ipairs, pairs
 
+-- The first four constants are markers in $headgate_peer, which tells the log phase how a request was balanced. NO_HTTP is nginx's
+-- status for a response that is not HTTP. They are exported again here for other modules.
 local _M = {
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
     TOO_LARGE = requests.TOO_LARGE, NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
 local known_of = base.known_of
-local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
+local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, base.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
@@ -47,8 +48,11 @@ local function run_only_when_called(cleanup) return cleanup end
 function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
-        semaphore = deps.semaphore, any_counted = false, runtimes = {}, renewed = deps.now(),
-        reported = {},
+        semaphore = deps.semaphore,
+        runtimes = {}, -- by upstream ID
+        any_counted = false, -- becomes true when any upstream counts its requests in flight
+        renewed_at = deps.now(), -- when sweep() last renewed the shared counters
+        reported_requests = {}, -- each upstream's request count at the time when it was last marked as used
         workers = deps.workers or single_worker,
         get = deps.get or noop,
         client_closed = deps.client_closed or noop,
@@ -74,8 +78,9 @@ function _M.new(deps)
 end
 
 local function new_runtime(self, id)
-    -- Set only these four fields, because a fifth would double the table's size.
-    return setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
+    -- `requests` counts this worker's requests from the time `since`. Set only these four fields, because a fifth would double the
+    -- table's size.
+    return setmetatable({ id = id, ready = EMPTY_LIST, requests = 0, since = self.now() }, self.class)
 end
 
 --- Get or create the runtime of an upstream, and apply its configuration.
@@ -92,18 +97,20 @@ function _M:runtime(id, config)
     return runtime
 end
 
---- Do what runtime:describe() does, for an upstream that has no runtime state in this worker.
+--- Summarize the health of an upstream that has no runtime in this worker, in the same format as runtime:describe().
 -- @tparam string id
 -- @tparam table config the pushed upstream
 -- @tparam boolean|nil has_ejection one of its peers is ejected; see used()
 -- @treturn table|nil nil if the pushed upstream is invalid
 function _M:describe_unloaded(id, config, has_ejection)
+    -- If peers may be ejected or down, or requests may be queued, only a runtime can work out the numbers, so build a temporary one.
+    -- Otherwise all peers are healthy, and counting them is enough.
     if has_ejection or config.down or members.tracks_requests(config) then
         local temporary = new_runtime(self, id)
         return pcall(temporary.update, temporary, config) and temporary:describe() or nil
     end
     return {
-        upstream = id, peers = #(config.peers or NONE) + #(config.draining or NONE),
+        upstream = id, peers = #(config.peers or EMPTY_LIST) + #(config.draining or EMPTY_LIST),
         down = 0, ejected = 0, panic = false, queued = 0,
     }
 end
@@ -131,7 +138,7 @@ function _M:read_news()
             return
         end
         local peer = runtime and known_of(runtime)[address]
-        if peer and not peer.gone and runtime:refresh_peer(peer) then
+        if peer and not peer.gone and runtime:refresh_peer(peer) then -- `gone`: removed from the upstream
             runtime:settle()
         end
     end)
@@ -158,18 +165,19 @@ function _M:finished(id, status, get)
 end
 
 --- Has the upstream had requests since this worker last reported it as used?
-local function used(self, runtime)
-    return runtime.requests ~= (self.reported[runtime.id] or 0)
+local function has_new_requests(self, runtime)
+    return runtime.requests ~= (self.reported_requests[runtime.id] or 0)
 end
 
+-- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests in the shared dict for used().
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
         if runtime then
             members.find_counters(runtime)
         end
-        if runtime and used(self, runtime) then
-            self.reported[id] = runtime.requests
+        if runtime and has_new_requests(self, runtime) then
+            self.reported_requests[id] = runtime.requests
             self.dict:safe_set("used/" .. id, true, 2 * RENEW_SECONDS)
         end
         if i % RENEWED_PER_YIELD == 0 then
@@ -182,15 +190,16 @@ end
 -- @tparam function|nil exists function(id) reports whether an upstream still exists. Pass nil if nothing was deleted.
 -- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
-    self.counters:ensure_slot()
+    self.counters:ensure_slot() -- claims this worker's place in the shared counters, if none was free before
     if self.counters:events() ~= self.ejections.seen then
         self:read_news()
     end
     local now = self.now()
-    local renewing = now - self.renewed >= RENEW_SECONDS
+    local renewing = now - self.renewed_at >= RENEW_SECONDS
+    -- The later loops yield, and requests may then add runtimes. So they iterate over a copy of the IDs, which is only made if needed.
     local ids = (exists or renewing) and {}
     for id, runtime in pairs(self.runtimes) do
-        if runtime.busy then
+        if runtime.busy then -- some peer is ejected, in slow start or at its concurrency limit
             runtime:tend()
         end
         if ids then
@@ -200,8 +209,9 @@ function _M:sweep(exists, yield)
     if exists then
         for i, id in ipairs(ids) do
             local runtime = self.runtimes[id]
+            -- Keep the runtime of a deleted upstream until its last request has ended.
             if runtime and not exists(id) and runtime:idle() then
-                self.runtimes[id], self.reported[id] = nil, nil
+                self.runtimes[id], self.reported_requests[id] = nil, nil
             end
             if i % 1000 == 0 then
                 yield()
@@ -209,7 +219,7 @@ function _M:sweep(exists, yield)
         end
     end
     if renewing then
-        self.renewed = now
+        self.renewed_at = now
         renew(self, ids, yield)
     end
 end
@@ -222,10 +232,11 @@ function _M:used(yield)
     yield = yield or noop
     local ids, list, with_ejection = {}, {}, {}
     for id, runtime in pairs(self.runtimes) do
-        if used(self, runtime) then
+        if has_new_requests(self, runtime) then
             ids[id] = true
         end
     end
+    -- Add the findings of all workers. Their keys are "used/ID" and "ejected/ID|address".
     for i, key in ipairs(self.dict:get_keys(0)) do
         if i % LISTED_PER_YIELD == 0 then
             yield()

@@ -17,13 +17,15 @@ local HTTP1 = "OPTIONS / HTTP/1.1\r\nHost: %s\r\nUser-Agent: headgate-probe\r\n"
 -- @tparam function get reads the request's variables
 -- @treturn table protocol: "http", "https", "grpc", "grpcs" or "fastcgi"; host
 function _M.target(get)
+    -- $headgate_peer_host is set if the route overrides the Host header for the backend.
     local host = get("headgate_peer_host") or ""
     if host == "" then
         host = get("host") or ""
     end
     return {
-        -- Pools have names such as "07_http__" and "headgate_grpcs_unkept".
+        -- The protocol is the second word in the name of the request's keepalive pool, such as "07_http__" or "headgate_grpcs_unkept".
         protocol = (get("hg_pool") or ""):match("^%w+_(%l+)") or "http",
+        -- The host is copied into the probe, so it may contain only the characters of a hostname or an address.
         host = host:match("^[%w_.:%[%]-]+$") or "localhost",
     }
 end
@@ -40,6 +42,7 @@ end
 --- @treturn string|nil the error that ended the exchange
 local function exchange(socket, target)
     if target.protocol == "https" or target.protocol == "grpcs" then
+        -- Send the host without its port as SNI, unless it is an IP address. The certificate is not verified.
         local server_name = target.host:match("^[%d.-]*%a[%w.-]*")
         local ok, err = socket:sslhandshake(false, server_name, false)
         if not ok then

@@ -19,7 +19,7 @@ local STALL_SECONDS = 0.5
 --- Create this worker's part of the queue.
 -- @tparam string id the upstream's ID
 -- @tparam table deps
---   counters   see shared/counters.lua
+--   counters   shared memory in which each worker writes its own part of every counter; see shared/counters.lua
 --   dict       the shared dict from which tickets are drawn
 --   now        function() returns monotonic seconds
 --   semaphore  ngx.semaphore
@@ -27,17 +27,19 @@ local STALL_SECONDS = 0.5
 --   is published. runtime/members.lua assigns these counters.
 function _M.new(id, deps)
     return setmetatable({
-        shared = deps,
+        deps = deps,
         ticket_key = "ticket/" .. id,
         length = { value = 0 },
         oldest = { value = 0 },
+        -- While requests wait in this worker, the fields first and last are the ends of their doubly linked list.
     }, mt)
 end
 
+-- Set self.length or self.oldest, and copy the value to its shared counter.
 local function publish(self, field, value)
     field.value = value
     if field.counter then
-        self.shared.counters:set(field.counter, value)
+        self.deps.counters:set(field.counter, value)
     end
 end
 
@@ -49,7 +51,7 @@ end
 --- How many requests wait in all workers together.
 function _M:total()
     local counter = self.length.counter
-    return counter and self.shared.counters:sum(counter) or self.length.value
+    return counter and self.deps.counters:sum(counter) or self.length.value
 end
 
 --- Add a request to the end of the queue, unless `limit` requests are waiting already.
@@ -60,16 +62,17 @@ function _M:join(limit, deadline)
     end
     -- Count first and check again, because another worker may be adding a request right now.
     publish(self, self.length, self.length.value + 1)
-    self.shared.counters:fence()
+    self.deps.counters:fence() -- a memory barrier, so that other workers see the new length
     if self:total() > limit then
         publish(self, self.length, self.length.value - 1)
         return nil
     end
     local waiter = {
-        -- If the dict is full, all tickets are equal, and only each worker's own order is kept.
-        ticket = (tally(self.shared.dict, self.ticket_key) or 0) % TICKETS + 1,
+        -- tally() increments the shared ticket number. If the dict is full, all tickets are equal, and only each worker's own order is
+        -- kept.
+        ticket = (tally(self.deps.dict, self.ticket_key) or 0) % TICKETS + 1,
         deadline = deadline,
-        semaphore = self.shared.semaphore.new(0),
+        semaphore = self.deps.semaphore.new(0),
         previous = self.last,
     }
     if self.last then
@@ -111,36 +114,40 @@ end
 -- @treturn number
 -- @treturn number|nil the oldest ticket among them
 function _M:ahead()
-    local counters = self.shared.counters
-    if not (self.oldest.counter and self.length.counter) then
+    local counters = self.deps.counters
+    if not (self.oldest.counter and self.length.counter) then -- without shared counters, no other worker is visible
         return 0
     end
     local requests, widest_gap = 0, 0
     local oldest, still_stalled
+    -- Each slot belongs to one worker. `gap` is positive if that worker's oldest ticket is older than this worker's.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
         local gap = ticket ~= 0 and distance(ticket, self.first.ticket) or 0
-        if gap > 0 and self.stalled and distance(ticket, self.stalled) >= 0 then
-            still_stalled = self.stalled
+        -- Skip a worker whose oldest ticket is the stalled ticket (see yield_to()) or an even older one. Otherwise, assume that all of
+        -- its waiting requests are ahead.
+        if gap > 0 and self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0 then
+            still_stalled = self.stalled_ticket
         elseif gap > 0 then
             requests = requests + counters:part(self.length.counter, slot)
             oldest = gap > widest_gap and ticket or oldest
             widest_gap = max(widest_gap, gap)
         end
     end
-    self.stalled = still_stalled
+    self.stalled_ticket = still_stalled -- nil once the stuck worker has moved on
+    -- No more requests can be ahead than tickets were drawn since the oldest one.
     return min(requests, widest_gap), oldest
 end
 
 --- Record that this worker leaves free capacity to an older ticket of another worker. Pass nil if it does not.
 -- If the same ticket stays unused for STALL_SECONDS, ahead() stops counting that worker's requests.
 function _M:yield_to(ticket)
-    local now = self.shared.now()
+    local now = self.deps.now()
     if ticket ~= self.yielding_to then
         self.yielding_to = ticket
         self.yielding_since = now
     elseif ticket and now - self.yielding_since >= STALL_SECONDS then
-        self.stalled = ticket
+        self.stalled_ticket = ticket
     end
 end
 

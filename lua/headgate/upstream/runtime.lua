@@ -13,6 +13,13 @@
 --   gone        it was removed from the upstream
 --   watched     its successes are reported to the other workers
 --   mine        this worker's requests in flight to it
+--
+-- Other files set these fields of a runtime. The remaining fields are described below, with their defaults.
+--   id          the upstream's ID
+--   registry    the worker's registry (peers.lua). It provides now(), log(), load(peer), which is the number of requests in flight
+--               to a peer, and `ejections`, the health state that all workers share (ejections.lua).
+--   slow_start  the duration of the slow start in seconds, if the upstream has one
+--   peer_limit  the concurrency limit of each peer, if there is one
 local admission = require "headgate.upstream.admission"
 local ejections = require "headgate.upstream.ejections"
 
@@ -31,26 +38,34 @@ local CLIENT_CLOSED = 499
 _M.CLIENT_CLOSED = CLIENT_CLOSED
 -- 10,000 hosts have 50,000 peers, and most never change. So defaults live in metatables.
 -- spec/route/memory_spec.lua limits the memory.
-local NONE = {}
+local EMPTY_LIST = {}
 local peer_mt = { __index = {
     mine = 0, weight = 1, gone = false, down = false, full = false, watched = false,
 } }
 -- All upstreams without limits share this admission control, which admits every request.
-local OPEN = admission.new(nil, {})
-runtime.ready, runtime.draining = NONE, NONE
--- out, slow and full list the peers that are ejected, in slow start, and at their concurrency limit.
-runtime.out, runtime.slow, runtime.full, runtime.admission = NONE, NONE, NONE, OPEN
--- The numbers of watched peers, of this worker's counted requests in flight, and of peers that accept new requests.
-runtime.watched, runtime.counted, runtime.open = 0, 0, 0
--- The lowest status at which the log phase must look at a request.
-runtime.alarm = CLIENT_CLOSED
-runtime.unavailable = NONE
--- panic: ejections are ignored. limited: there is a limit per peer. bounded: there is any concurrency limit.
--- placed: the peers have been given shared counters.
-runtime.panic, runtime.limited, runtime.bounded, runtime.placed = false, false, false, false
--- tracked: requests in flight are counted per peer. busy: out, slow or full is not empty.
--- attentive: the log phase must process every request. policies: requests may have their own timeouts and retries.
-runtime.tracked, runtime.busy, runtime.attentive, runtime.policies = false, false, false, false
+local UNLIMITED_ADMISSION = admission.new(nil, {})
+
+runtime.ready = EMPTY_LIST -- the peers that normally get the requests
+runtime.draining = EMPTY_LIST -- the peers that get new requests only in place of the ready peers
+runtime.ejected_peers = EMPTY_LIST
+runtime.slow_start_peers = EMPTY_LIST
+runtime.full = EMPTY_LIST -- the peers at their concurrency limit
+runtime.busy = false -- whether any of the last three lists has a peer
+runtime.panic = false -- whether ejections are ignored, because too many peers are ejected
+
+runtime.admission = UNLIMITED_ADMISSION -- enforces the concurrency limits; see admission.lua
+runtime.limited = false -- whether there is a concurrency limit per peer
+runtime.bounded = false -- whether there is any concurrency limit
+runtime.open = 0 -- how many peers accept new requests; only maintained for admission control
+runtime.unavailable = EMPTY_LIST -- the other peers; only maintained for admission control
+runtime.tracked = false -- whether requests in flight are counted per peer
+runtime.counted = 0 -- how many such requests this worker has in flight
+runtime.placed = false -- whether the peers have been given shared counters
+
+runtime.watched = 0 -- the number of watched peers
+runtime.attentive = false -- whether the log phase must process every request
+runtime.alarm = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
+runtime.policies = false -- whether requests may have their own timeouts and retries
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.reserve = false
 -- An upstream with the default retry budget gets its budget object only at the first retry. Until then, it just counts requests.
@@ -61,7 +76,7 @@ runtime.budget = false
 local LEAST_SHARE = 0.1
 local SHARE_UPDATE_SECONDS = 0.05
 
-_M.NONE, _M.OPEN, _M.OWN_STATUS, _M.LEAST_SHARE = NONE, OPEN, OWN_STATUS, LEAST_SHARE
+_M.NONE, _M.OPEN, _M.OWN_STATUS, _M.LEAST_SHARE = EMPTY_LIST, UNLIMITED_ADMISSION, OWN_STATUS, LEAST_SHARE
 
 --- Set a field only if its value changes, so that a default is not copied into each table.
 function _M.set(holder, field, value)
@@ -75,6 +90,7 @@ function _M.key_of(self, peer)
     return ejections.key(self.id, peer.address)
 end
 
+-- Build a new index of the ready and draining peers by address.
 function _M.by_address(self)
     local known = {}
     for _, peers in ipairs({ self.ready, self.draining }) do
@@ -114,11 +130,12 @@ end
 
 --- Set the field `blocked` of each peer in a list. If more than half of the peers are ejected, ejections are ignored (panic mode):
 -- a shared dependency or the network has probably failed, and the remaining peers would be overloaded.
--- @tparam boolean reserve whether backup peers can take over, so that all peers of this list may be blocked
+-- @tparam boolean has_backup whether backup peers can take over, so that all peers of this list may be blocked
 -- @tparam table|false available a set, to which the peers that accept new requests are added
 -- @treturn boolean whether the list is in panic mode
 -- @treturn number how many peers accept new requests
-local function settle_list(peers, reserve, available)
+local function settle_list(peers, has_backup, available)
+    -- Count the ejections among the peers that are up. If all peers are down, count them among all peers.
     local up, ejected = count_up(peers), 0
     for i = 1, #peers do
         local peer = peers[i]
@@ -126,40 +143,43 @@ local function settle_list(peers, reserve, available)
             ejected = ejected + 1
         end
     end
-    local panic = not reserve and ejected * 2 > (up > 0 and up or #peers)
-    local open = 0
+    local panic = not has_backup and ejected * 2 > (up > 0 and up or #peers)
+    local available_count = 0
     for i = 1, #peers do
         local peer = peers[i]
-        local unavailable = peer.until_when ~= nil and not panic or peer.down and (up > 0 or reserve)
+        -- An ejected peer is unavailable, except in panic mode. A peer that is down is unavailable only if another peer or the backup
+        -- can take over. A full peer is blocked for now, but still counts as available.
+        local unavailable = peer.until_when ~= nil and not panic or peer.down and (up > 0 or has_backup)
         set(peer, "blocked", unavailable or peer.full)
-        open = open + (unavailable and 0 or 1)
+        available_count = available_count + (unavailable and 0 or 1)
         if available and not unavailable then
             available[peer] = true
         end
     end
-    return panic and ejected > 0, open
+    return panic and ejected > 0, available_count
 end
 _M.settle_list = settle_list
 
 --- Decide again which peers are blocked, after something happened to one of them.
 function runtime:settle()
-    local available = self.admission ~= OPEN and {} -- only admission.lua needs it
-    local panic, open = settle_list(self.ready, self.reserve, available)
-    if #self.ready == 0 or self.reserve and open == 0 then
-        panic, open = settle_list(self.draining, false, available)
+    local available = self.admission ~= UNLIMITED_ADMISSION and {} -- only admission.lua needs it
+    local panic, available_count = settle_list(self.ready, self.reserve, available)
+    -- The draining peers take over if there are no ready peers, or if they are a backup and no ready peer is available.
+    if #self.ready == 0 or self.reserve and available_count == 0 then
+        panic, available_count = settle_list(self.draining, false, available)
     else
         settle_list(self.draining, false, false)
     end
-    self:settled(panic, open, available)
+    self:settled(panic, available_count, available)
 end
 
 --- Store the outcome of settle().
--- @tparam number open how many peers get new requests
+-- @tparam number available_count how many peers get new requests
 -- @tparam table|false available the set of those peers, if the upstream has limits
-function runtime:settled(panic, open, available)
+function runtime:settled(panic, available_count, available)
     set(self, "panic", panic)
     if available then
-        self.open = open
+        self.open = available_count
         self.unavailable = {}
         for _, peer in pairs(_M.known_of(self)) do
             if not available[peer] then
@@ -190,14 +210,16 @@ function runtime:list_busy()
         end
     end
     local busy = #ejected + #slow + #full > 0
+    -- If the lists were and stay empty, keep the shared defaults, to save memory.
     if busy or self.busy then
-        self.out, self.slow, self.full = ejected, slow, full
+        self.ejected_peers, self.slow_start_peers, self.full = ejected, slow, full
     end
     set(self, "busy", busy)
     self:watch_ends()
 end
 
---- Recompute whether the log phase must also process successful requests.
+--- Recompute whether the log phase must also process successful requests. It must if it has counts of requests in flight to decrement,
+-- successes of watched peers to report, or response times to pass to the algorithm (the observer).
 function runtime:watch_ends()
     set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
         or self.watched > 0 or self.observer ~= nil)
@@ -210,6 +232,7 @@ local function end_ejection(self, peer)
     if self.slow_start then
         peer.slow_from, peer.share = ended_at, LEAST_SHARE
     end
+    -- Every worker ends the ejection, but returned() is true only for the first one, which counts and logs it.
     if registry.ejections:returned(key_of(self, peer), ended_at) then
         self:note("returns")
         registry.log("endpoint ", peer.address, " of ", self.id, " is back after its ejection")
@@ -218,7 +241,7 @@ end
 
 local function end_expired_ejections(self, now)
     local changed = false
-    for _, peer in ipairs(self.out) do
+    for _, peer in ipairs(self.ejected_peers) do
         if peer.until_when and now >= peer.until_when then
             end_ejection(self, peer)
             changed = true
@@ -229,8 +252,9 @@ end
 
 local function advance_slow_start(self, now)
     local changed = false
-    for i = 1, #self.slow do
-        local peer = self.slow[i]
+    for i = 1, #self.slow_start_peers do
+        local peer = self.slow_start_peers[i]
+        -- The fraction of the slow start that has passed. If a push has switched slow start off, the slow start is complete.
         local progress = self.slow_start and (now - (peer.slow_from or 0)) / self.slow_start or 1
         if progress >= 1 then
             peer.share, peer.slow_from, changed = nil, nil, true
@@ -256,8 +280,8 @@ end
 function runtime:tend()
     local now = self.registry.now()
     local changed = end_expired_ejections(self, now)
-    if #self.slow > 0 and now - (self.shared_at or 0) >= SHARE_UPDATE_SECONDS then
-        self.shared_at = now
+    if #self.slow_start_peers > 0 and now - (self.shares_updated_at or 0) >= SHARE_UPDATE_SECONDS then
+        self.shares_updated_at = now
         changed = advance_slow_start(self, now) or changed
     end
     changed = unblock_full_peers(self) or changed
@@ -269,6 +293,7 @@ end
 --- Call this before a pick, to apply the ejections of other workers. Usually it costs one read.
 function runtime:look()
     local registry = self.registry
+    -- Compare the number of the latest event of all workers with the last one that this worker has read.
     if registry.counters:events() ~= registry.ejections.seen then
         registry:read_news()
     end
@@ -303,6 +328,8 @@ function runtime:refresh_peer(peer)
             return changed
         end
     end
+    -- A worker has asked all workers to watch the peer. With response_wanted, the peer's next response is also reported to the hang
+    -- detector.
     local watched_until = shared:watched_until(key)
     if watched_until and watched_until ~= peer.watched_until then
         peer.watched_until = watched_until

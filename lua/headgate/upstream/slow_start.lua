@@ -46,6 +46,7 @@ function _M.push_observer(deps)
     return function(pointer, old_hash, new_hash)
         local id = pointer:match("^upstream/(.+)$")
         local body = id and deps.state:get("body/" .. new_hash)
+        -- A plain text search avoids decoding the upstreams that have no slow start.
         if body and body:find('"slowStartMs"', 1, true) then
             local before = deps.decode(deps.state:get("body/" .. old_hash) or "")
             -- A malformed upstream must not fail the push. The workers report it when they use it.

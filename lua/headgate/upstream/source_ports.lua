@@ -32,6 +32,7 @@ local function connect_error(address, socket_type)
     if not ip or C.headgate_ports_parse(version.family, ip, sockaddr + version.offset) ~= 1 then
         return nil
     end
+    -- A sockaddr begins with the address family, followed by the port in network byte order.
     ffi.cast("uint16_t *", sockaddr)[0] = version.family
     sockaddr[2] = math.floor(tonumber(port) / 256)
     sockaddr[3] = tonumber(port) % 256

@@ -22,7 +22,7 @@ local function send_request(socket)
         return nil, false
     end
     local granted
-    if sub(line, 10, 12) == "502" then
+    if sub(line, 10, 12) == "502" then -- the status in "HTTP/1.1 502 Bad Gateway"
         granted = false
     end
     while line and line ~= "" do
