@@ -2,7 +2,10 @@
 -- identity claims, the HTTP method and the client IP.
 --
 -- conf.list has one entry for each policy of the route. A request must pass every policy, and it passes a policy if it matches at
--- least one rule. `r` is the request object, which docs/internals/pdk.md describes together with the hooks.
+-- least one rule. An entry has the fields `policy` (the policy's name) and `rules`.
+--
+-- `r` is the request object, which docs/internals/pdk.md describes together with the hooks. r:claims_of(entry) returns the client's
+-- verified claims, and r:note adds a line to the output of the `headgate explain` command.
 local claims = require "headgate.pdk.claims"
 local reasons = require "headgate.filter.allow.reasons"
 local request_match = require "headgate.filter.allow.request_match"
@@ -13,6 +16,7 @@ local _M = {}
 --- Return the name of the policy from which an entry inherits its claims, or "" if there is none. A policy without its own
 -- `authenticate` block uses the claims of an outer policy, such as the Gateway's. The outer policy lists it under `heirs`.
 local function claims_source(entry, route)
+    -- route.steps holds the configuration of each filter of the route, by filter name.
     for _, auth_entry in ipairs(route.steps.authenticate and route.steps.authenticate.list or {}) do
         for _, heir in ipairs(auth_entry.heirs or {}) do
             if heir == entry.policy then
@@ -25,6 +29,7 @@ end
 
 --- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks. The fingerprint
 -- includes the source of the claims, because equal rules allow different clients if another policy authenticates them.
+-- describe(entry) serializes an entry to a string.
 function _M.checks(conf, route, describe)
     local fingerprints = {}
     for i, entry in ipairs(conf.list) do
@@ -33,30 +38,32 @@ function _M.checks(conf, route, describe)
     return unpack(fingerprints)
 end
 
--- Add two fields to a rule: `holds` is a function that tests the claims, and `allowed` is the set of HTTP methods. GET implies HEAD.
+-- Add two fields to a rule: the function `claims_match` and the set `allowed_methods`. Allowing GET also allows HEAD.
 local function compile_rule(rule, route)
-    rule.holds = rule.claims and claims.matcher(rule.claims, route)
+    rule.claims_match = rule.claims and claims.matcher(rule.claims, route)
     if rule.methods then
-        rule.allowed = {}
+        rule.allowed_methods = {}
         for _, method in ipairs(rule.methods) do
-            rule.allowed[method] = true
+            rule.allowed_methods[method] = true
         end
-        rule.allowed.HEAD = rule.allowed.HEAD or rule.allowed.GET
+        rule.allowed_methods.HEAD = rule.allowed_methods.HEAD or rule.allowed_methods.GET
     end
 end
 
 --- Test a request against one rule.
 -- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
 local function rule_matches(entry, rule, r)
+    -- Test the HTTP method and the client IP first, and then the claims.
     local matched = request_match.test(rule, r)
-    if not matched or not rule.holds then
+    if not matched or not rule.claims_match then
         return matched
     elseif r.explaining then
+        -- This request is a dry run by `headgate explain`. It has no claims, so assume that they match.
         r:note("EdgePolicy " .. entry.policy .. ": the client's claims must match an allow rule, "
             .. "or it gets 403; explain does not check claims")
         return true
     end
-    return rule.holds(r:claims_of(entry))
+    return rule.claims_match(r:claims_of(entry))
 end
 
 --- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
@@ -70,6 +77,7 @@ local function rejection_status(entry, i, status, r)
     if matched then
         return nil
     end
+    -- Once a rule could not be evaluated, the status stays 503, because that rule might have allowed the request.
     return rejection_status(entry, i + 1, matched == nil and 503 or status, r)
 end
 
@@ -78,10 +86,14 @@ end
 local function reject(verdicts, entry, status, r)
     r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
+    -- `verdicts` records the rejection in the metrics and the logs.
     verdicts.refused(r, entry.policy, "allow", reason, reasons.of(entry, r),
         user.name(r:claims_of(entry)))
+    -- r.intercepts is the set of statuses that have a custom error page. The authenticate filter sets route.show_forbidden, a function
+    -- that returns true if it has sent its page.
     local show_page = status == 403 and not (r.intercepts and r.intercepts[403])
         and r.route.show_forbidden
+    -- Otherwise send the standard error page. The second argument is the failure reason for the logs.
     return show_page and show_page(r)
         or r:answer(status, status == 403 and "forbidden" or "not-loaded")
 end
@@ -92,6 +104,7 @@ local function append_policy_check(verdicts, previous_checks, entry)
         if previous_checks and previous_checks(r) then
             return true
         end
+        -- A request is exempt if it matches the policy's `except` list. Other requests are tested from rule 1 on.
         local status = not r:exempt(entry) and rejection_status(entry, 1, 403, r)
         if status then
             return reject(verdicts, entry, status, r)
@@ -99,7 +112,9 @@ local function append_policy_check(verdicts, previous_checks, entry)
     end
 end
 
+-- Create the filter's hooks: `build` compiles a route's configuration once, and `access` runs for each request.
 function _M.new(pdk)
+    -- `early` allows the router's fast path, which is open to filters that change neither headers nor responses.
     local hooks = { early = function() return true end }
 
     function hooks.build(conf, route)

@@ -20,6 +20,7 @@ local function claim_mismatch(rule, client_claims)
             if claims.find(client_claims, name) == nil then
                 return "the claim " .. name .. " is missing"
             elseif name == "email" and not claims.verified(client_claims) then
+                -- An email address matches only if the identity provider has verified it, or the policy sets trustEmail.
                 return "the provider has not verified the claim email (see trustEmail)"
             end
             return "the claim " .. name .. " has no listed value"
@@ -29,6 +30,7 @@ end
 
 --- @treturn string|nil why the request does not match the rule; nil if it matches
 local function rule_mismatch(entry, rule, r)
+    -- Test the HTTP method and the client IP first, and then the client's verified claims.
     local matched, reason = request_match.test(rule, r)
     if not matched then
         return reason

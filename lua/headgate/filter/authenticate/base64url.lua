@@ -9,23 +9,26 @@ local byte = string.byte
 local _M = {}
 
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
-local VALUES = {}
+local VALUE_OF_CHAR = {}
 for i = 1, #ALPHABET do
-    VALUES[byte(ALPHABET, i)] = i - 1
+    VALUE_OF_CHAR[byte(ALPHABET, i)] = i - 1
 end
 
 -- Both functions reuse this buffer. They collect input in `pending`, whose lowest `bits` bits are not yet written to `dest`.
 local out = buffer.new()
 
 function _M.encode(bytes)
+    -- reserve returns a C pointer to free space in the buffer, so `dest` is indexed from 0.
     local dest, length, pending, bits = out:reset():reserve(2 * #bytes + 1), 0, 0, 0
     for i = 1, #bytes do
         pending, bits = bor(lshift(pending, 8), byte(bytes, i)), bits + 8
+        -- Write one character for each complete group of 6 bits.
         while bits >= 6 do
             bits = bits - 6
             dest[length], length = byte(ALPHABET, band(rshift(pending, bits), 63) + 1), length + 1
         end
     end
+    -- Pad the remaining bits with zeros to make the last character.
     if bits > 0 then
         dest[length], length = byte(ALPHABET, band(lshift(pending, 6 - bits), 63) + 1), length + 1
     end
@@ -36,11 +39,12 @@ end
 function _M.decode(text)
     local dest, length, pending, bits = out:reset():reserve(#text + 1), 0, 0, 0
     for i = 1, #text do
-        local value = VALUES[byte(text, i)]
+        local value = VALUE_OF_CHAR[byte(text, i)]
         if not value then
             return nil
         end
         pending, bits = bor(lshift(pending, 6), value), bits + 6
+        -- Write a byte as soon as 8 bits have been collected.
         if bits >= 8 then
             bits = bits - 8
             dest[length], length = band(rshift(pending, bits), 255), length + 1

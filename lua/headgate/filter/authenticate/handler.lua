@@ -2,10 +2,10 @@
 -- every policy of its route, and passes a policy if one of the policy's methods accepts it.
 --
 -- Names in this file:
---   entry          the configuration of one policy; conf.list holds all entries of a route
+--   entry          the configuration of one policy, whose name is entry.policy; conf.list holds all entries of a route
 --   authenticator  one configured method of an entry, such as an API key check; see new_authenticator
 --   claims         the client's identity as JWT-style claims, such as iss (issuer) and sub (subject)
---   r              the request
+--   r              the request; r:exempt(entry) is true if it matches the policy's `except` list
 --
 -- docs/internals/pdk.md describes the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -24,7 +24,7 @@ local METHODS = {
     oidc = require "headgate.filter.authenticate.oidc.method",
     jwt = require "headgate.filter.authenticate.jwt.method",
 }
-local NONE, WEAK_KEYS = {}, { __mode = "k" }
+local EMPTY, WEAK_KEYS = {}, { __mode = "k" }
 
 --- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks.
 function _M.checks(conf, _, describe)
@@ -39,7 +39,7 @@ end
 local function append_oidc_configs(list, conf)
     for _, entry in ipairs(conf.list) do
         for _, method in ipairs(entry.methods) do
-            list[#list + 1] = method.oidc
+            list[#list + 1] = method.oidc -- nil for other methods, which appends nothing
         end
     end
     return list
@@ -64,20 +64,20 @@ end
 -- @treturn string|nil nil if the claims have no subject
 local function identity_key(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
-    local name = sub ~= "" and authenticator.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
-    if authenticator.names then
-        authenticator.names[claims] = name
+    local key = sub ~= "" and authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
+    if authenticator.key_cache then
+        authenticator.key_cache[claims] = key
     end
-    return name
+    return key
 end
 
 --- Put the user name into the access log. With several policies, the most specific policy's user is logged.
 local function log_user(authenticator, claims, r)
-    local name = authenticator.users and authenticator.users[claims]
+    local name = authenticator.user_cache and authenticator.user_cache[claims]
     if not name then
         name = user.name(claims)
-        if authenticator.users then
-            authenticator.users[claims] = name
+        if authenticator.user_cache then
+            authenticator.user_cache[claims] = name
         end
     end
     if name then
@@ -88,13 +88,16 @@ end
 --- Store the identity that one policy has established. It goes directly into the request table, which has spare slots, to avoid an
 -- allocation. A client without a subject gets a unique identity that no other request shares.
 local function record_identity(entry, authenticator, claims, r)
-    local name = authenticator.names and authenticator.names[claims] or identity_key(authenticator, claims)
-    if not name then
-        r.unnamed, name = true, authenticator.label .. "\0" .. authenticator.unique()
+    local key = authenticator.key_cache and authenticator.key_cache[claims] or identity_key(authenticator, claims)
+    if not key then
+        -- r.unnamed tells the response cache that it cannot store responses for this user.
+        r.unnamed, key = true, authenticator.key_prefix .. "\0" .. authenticator.unique_id()
     end
+    -- Later filters read the claims of one policy under its name, and the claims of the most specific policy in r.claims. r.identity
+    -- concatenates the keys of all policies.
     r[entry.policy] = claims
     r.claims = claims
-    r.identity = r.identity and r.identity .. name or name
+    r.identity = r.identity and r.identity .. key or key
     if authenticator.verdicts.has_access_log then
         log_user(authenticator, claims, r)
     end
@@ -119,7 +122,7 @@ end
 --- Name what the methods of a policy accept, such as "a login or an API key".
 local function describe_methods(entry)
     local titles = {}
-    for _, authenticator in ipairs(entry.ways) do
+    for _, authenticator in ipairs(entry.authenticators) do
         append_unique(titles, authenticator.title)
     end
     return concat(titles, " or ")
@@ -131,9 +134,10 @@ local function rejection_reason(entry, failures, status)
     if status >= 500 then
         return "unavailable", "the credentials cannot be checked now"
     end
-    for _, authenticator in ipairs(entry.ways) do
+    for _, authenticator in ipairs(entry.authenticators) do
         local failure = failures[authenticator]
         if failure then
+            -- Each method has its own type of failure. Only a table can carry a message.
             local why = type(failure) == "table" and failure.why
             return "invalid-credentials",
                 authenticator.title .. " was rejected" .. (why and ": " .. why or "")
@@ -145,8 +149,9 @@ end
 --- Respond to a request that no method of a policy accepts. The response has the highest status that any method asks for. A client that
 -- sent wrong credentials gets an error, and is not redirected to a login page.
 local function reject(entry, failures, r)
-    local status, challenges, retry_after = 0, NONE, nil
-    for _, authenticator in ipairs(entry.ways) do
+    -- Ask each method how it would reject the request. Keep the highest status, and the challenges of all methods with that status.
+    local status, challenges, retry_after = 0, EMPTY, nil
+    for _, authenticator in ipairs(entry.authenticators) do
         local method_status, challenge, wait = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
         if method_status > status then
             status, challenges, retry_after = method_status, {}, wait
@@ -155,9 +160,11 @@ local function reject(entry, failures, r)
             append_unique(challenges, challenge)
         end
     end
+    -- Record the rejection. All authenticators share the same `verdicts` object.
     local reason, detail = rejection_reason(entry, failures, status)
-    entry.ways[1].verdicts.refused(r, entry.policy, "authenticate", reason, detail)
-    for _, authenticator in ipairs(entry.ways) do
+    entry.authenticators[1].verdicts.refused(r, entry.policy, "authenticate", reason, detail)
+    -- Let a method send the response itself, for example a redirect to its login page.
+    for _, authenticator in ipairs(entry.authenticators) do
         if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator)
             and authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator]) then
             return true
@@ -166,12 +173,15 @@ local function reject(entry, failures, r)
     for _, challenge in ipairs(challenges) do
         r.response.add("WWW-Authenticate", challenge)
     end
+    -- Send the error page. auth_reason maps the status to a failure reason for the logs.
     return r:answer(status, auth_reason(status), retry_after)
 end
 
 --- Try an authenticator and then its successors, until one accepts the request. `failures` maps authenticators to their errors.
 -- @treturn boolean|nil true if a response was sent
 local function try_methods(entry, authenticator, failures, r)
+    -- `identify` returns the claims; or nil if the request has no credentials for this method; or nil and a failure if they are wrong;
+    -- or true if the method has sent a response itself.
     local claims, failure = authenticator.hooks.identify(authenticator.conf, r)
     if claims == true then
         return true
@@ -184,7 +194,7 @@ local function try_methods(entry, authenticator, failures, r)
     if authenticator.next then
         return try_methods(entry, authenticator.next, failures, r)
     end
-    return reject(entry, failures or NONE, r)
+    return reject(entry, failures or EMPTY, r)
 end
 
 -- Describe the required credentials in the output of `headgate explain`.
@@ -193,7 +203,7 @@ local function explain(conf, r)
         if not r:exempt(entry) then
             r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. describe_methods(entry)
                 .. "; explain does not check credentials")
-            for _, authenticator in ipairs(entry.ways) do
+            for _, authenticator in ipairs(entry.authenticators) do
                 if authenticator.hooks.explain then
                     r:note("EdgePolicy " .. entry.policy .. ": " .. authenticator.hooks.explain(authenticator.conf))
                 end
@@ -216,10 +226,12 @@ end
 local function offer_forbidden_page(route, entry, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[entry.policy]
-        return claims and authenticator.names[claims] and authenticator.hooks.forbidden(authenticator.conf, r, claims)
+        -- The claims are in this authenticator's key cache only if this method, and no other one, has produced them.
+        return claims and authenticator.key_cache[claims] and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
 end
 
+-- Create the filter's hooks. `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
     local methods, hooks = {}, {}
     local users = setmetatable({}, WEAK_KEYS) -- caches the user name for each claims table
@@ -240,19 +252,26 @@ function _M.new(pdk)
             method.build(method_conf, route, entry, owner)
         end
         return {
-            hooks = method, conf = method_conf, title = METHODS[name].title, unique = unique_id,
-            label = entry.policy .. " " .. name .. " ",
+            hooks = method,
+            conf = method_conf,
+            title = METHODS[name].title, -- for messages, such as "an API key"
+            unique_id = unique_id,
+            key_prefix = entry.policy .. " " .. name .. " ",
             -- A method with `remembers` reuses its claims tables, so identity keys and user names can be cached by table.
-            names = method.remembers and setmetatable({}, WEAK_KEYS),
-            users = method.remembers and users,
-            verdicts = pdk.verdicts,
+            key_cache = method.remembers and setmetatable({}, WEAK_KEYS),
+            user_cache = method.remembers and users,
+            verdicts = pdk.verdicts, -- records accepted and rejected requests in the logs and metrics
         }
     end
 
+    -- Compile the configuration that the daemon has pushed into one function, conf.check. `owner` is the level at which the policies
+    -- are attached, such as the Gateway or the route.
     function hooks.build(pushed, route, owner)
         local conf = { list = pushed.list, early = true }
+        -- claims_from maps a policy's name to the name of the policy whose claims it uses.
         route.claims_from = route.claims_from or {}
         for _, entry in ipairs(conf.list) do
+            -- Link the policy's authenticators in the order in which they are tried.
             local authenticators = {}
             for i, method in ipairs(entry.methods) do
                 authenticators[i] = new_authenticator(method, route, entry, owner)
@@ -264,9 +283,9 @@ function _M.new(pdk)
                     offer_forbidden_page(route, entry, authenticators[i])
                 end
             end
-            entry.ways, route.claims_from[entry.policy] = authenticators, entry.policy
+            entry.authenticators, route.claims_from[entry.policy] = authenticators, entry.policy
             -- Heirs are policies without an `authenticate` block that use this policy's claims.
-            for _, heir in ipairs(entry.heirs or NONE) do
+            for _, heir in ipairs(entry.heirs or EMPTY) do
                 route.claims_from[heir] = entry.policy
             end
             local first = assert(authenticators[1])
@@ -279,6 +298,7 @@ function _M.new(pdk)
 
     -- Handle a request for one of the OIDC paths, such as the login callback.
     function hooks.serve(r)
+        -- All routes of a host share these paths, so collect the logins of all of them.
         local oidc_configs = {}
         for _, route in ipairs(r:routes_with_paths("authenticate")) do
             append_oidc_configs(oidc_configs, route.steps.authenticate)
@@ -291,7 +311,7 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             return explain(conf, r)
         end
         return conf.check(r)

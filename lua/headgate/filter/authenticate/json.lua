@@ -17,6 +17,7 @@ local function remove_nulls(object)
             remove_nulls(value)
         end
     end
+    -- Close the gaps in an array. For a JSON object, `length` is 0.
     for i = 1, length do
         local value = object[i]
         if value ~= nil then

@@ -8,6 +8,7 @@ local C, char = ffi.C, string.char
 
 local _M = {}
 
+-- Declare OpenSSL's functions. pcall ignores the error if they are already declared.
 pcall(ffi.cdef, [[
 void *d2i_PUBKEY(void *key, const unsigned char **der, long length);
 void EVP_PKEY_free(void *key);
@@ -39,7 +40,7 @@ for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) 
 end
 
 -- The DER-encoded object identifiers of the key types. Each curve below has its coordinate size and its object identifier.
-local RSA_ID, EC_ID, ED25519_ID = "\42\134\72\134\247\13\1\1\1", "\42\134\72\206\61\2\1", "+ep"
+local RSA_ID, EC_ID, ED25519_ID = "\42\134\72\134\247\13\1\1\1", "\42\134\72\206\61\2\1", "+ep" -- "+ep" is the bytes 43, 101, 112
 local CURVES = {
     ["P-256"] = { bytes = 32, id = "\42\134\72\206\61\3\1\7" },
     ["P-384"] = { bytes = 48, id = "\43\129\4\0\34" },
@@ -49,6 +50,7 @@ local CURVES = {
 -- Encode one DER element: tag, length and content.
 local function der_element(tag, content)
     local n = #content
+    -- A length below 128 takes one byte. Larger lengths start with 0x81 or 0x82, which announce one or two length bytes.
     local length = n < 0x80 and char(n) or n < 0x100 and char(0x81, n)
         or char(0x82, math.floor(n / 0x100), n % 0x100)
     return char(tag) .. length .. content
@@ -61,6 +63,7 @@ end
 -- DER integers are signed, so a value whose top bit is set needs a leading zero byte.
 local function der_integer(bytes)
     bytes = strip_leading_zeros(bytes)
+    -- The number zero is now an empty string. `or 0x80` gives it a zero byte too.
     return der_element(INTEGER, (bytes:byte() or 0x80) >= 0x80 and "\0" .. bytes or bytes)
 end
 
@@ -70,6 +73,7 @@ local function public_key(id, parameters, bytes)
         der_element(SEQUENCE, der_element(OBJECT_ID, id) .. parameters) .. der_element(BIT_STRING, "\0" .. bytes))
 end
 
+-- Decode a base64url field of a JWK, ignoring any padding. Return "" if the field is missing or invalid.
 local function decode_field(value)
     return type(value) == "string" and base64url.decode(value:match("^[^=]*")) or ""
 end
@@ -79,6 +83,7 @@ local ENCODERS = {}
 
 function ENCODERS.RSA(jwk)
     local n, e = strip_leading_zeros(decode_field(jwk.n)), strip_leading_zeros(decode_field(jwk.e))
+    -- Require a modulus n of 2048 to 8192 bits, and an exponent e that is greater than 1 and fits into 32 bits.
     if #n >= MIN_RSA_BYTES and #n <= MAX_RSA_BYTES and #e <= 4 and e ~= "" and e ~= "\1" then
         -- "\5\0" is the ASN.1 NULL.
         return public_key(RSA_ID, "\5\0", der_element(SEQUENCE, der_integer(n) .. der_integer(e))), #n
@@ -100,12 +105,13 @@ function ENCODERS.OKP(jwk)
     end
 end
 
+-- Report whether a JWK may verify signatures. Each of its fields key_ops, use and alg must allow that, or be absent.
 local function is_signature_key(jwk)
-    local listed = jwk.key_ops == nil
+    local may_verify = jwk.key_ops == nil
     for _, operation in ipairs(type(jwk.key_ops) == "table" and jwk.key_ops or {}) do
-        listed = listed or operation == "verify"
+        may_verify = may_verify or operation == "verify"
     end
-    return listed and (jwk.use or "sig") == "sig" and (jwk.alg == nil or ALGORITHMS[jwk.alg])
+    return may_verify and (jwk.use or "sig") == "sig" and (jwk.alg == nil or ALGORITHMS[jwk.alg])
 end
 
 -- Parse one JWK, or return nil if it is unusable. The type "oct" is an HMAC secret, which must have at least 32 bytes.
@@ -123,6 +129,7 @@ local function read_key(jwk)
     return (key.der or #(key.secret or "") >= 32) and key or nil
 end
 
+-- Parse a list of JWKs, and return up to MAX_KEYS usable keys for which accept(key) is true.
 local function read_all(jwks, accept)
     local keys = {}
     for _, jwk in ipairs(type(jwks) == "table" and jwks or {}) do
@@ -151,10 +158,12 @@ end
 function _M.fits(key, header)
     local algorithm = ALGORITHMS[header.alg]
     return algorithm.kty == key.kty and algorithm.crv == key.crv
+        -- The key's algorithm and the key IDs are optional, and are compared only if they are present.
         and (key.alg == nil or key.alg == header.alg)
         and (key.kid == nil or header.kid == nil or key.kid == header.kid)
 end
 
+-- Reusable storage for OpenSSL's pointer-to-pointer arguments. EVP_DigestVerifyInit fills key_context, and set_rsa_option reads it.
 local der_pointer, key_context = ffi.new("const unsigned char *[1]"), ffi.new("void *[1]")
 
 --- Load a key into OpenSSL at its first use. Loading is deferred because it costs as much as verifying six signatures.
@@ -162,6 +171,7 @@ local function load_key(key)
     if key.loaded == nil then
         der_pointer[0] = key.der
         local pkey = C.d2i_PUBKEY(nil, der_pointer, #key.der)
+        -- Store false if OpenSSL rejects the key, so that loading is not tried again.
         key.loaded = pkey ~= nil and ffi.gc(pkey, C.EVP_PKEY_free)
     end
     return key.loaded
@@ -178,8 +188,9 @@ local function verify_public(key, algorithm, text, signature)
         signature = der_element(SEQUENCE,
             der_integer(signature:sub(1, half)) .. der_integer(signature:sub(half + 1)))
     end
-    local digest = algorithm.digest and crypto.named(algorithm.digest)
+    local digest = algorithm.digest and crypto.named(algorithm.digest) -- nil for Ed25519, which has its hash built in
     local context = C.EVP_MD_CTX_new()
+    -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
     local valid = context ~= nil and load_key(key)
         and C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.loaded) == 1
         and (not algorithm.pss or set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH))

@@ -5,7 +5,7 @@ local keys = require "headgate.filter.authenticate.keys"
 local rate = require "headgate.pdk.rate"
 local rotation = require "headgate.filter.authenticate.rotation"
 local token = require "headgate.filter.authenticate.token"
-local unmapped = require("headgate.pdk.text").unmapped
+local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
 local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 
@@ -13,6 +13,7 @@ local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 -- second, with a burst of 50.
 local FAILURE_LIMIT = rate.bucket(10, 1, 50)
 
+-- Add the field `usable` to a provider: the list of its parsed signing keys.
 local function parse_provider(pushed)
     pushed.usable = keys.pushed(pushed.keys)
     return pushed
@@ -24,6 +25,7 @@ local function build_request(endpoint, r, options)
     if not endpoint then
         return nil, "the provider has no such endpoint that may be used"
     end
+    -- endpoint.to names the server to connect to. Its upstream, the list of its addresses, is nil if there are none.
     local upstream = r:upstream(endpoint.to.upstream)
     if not upstream then
         return nil, endpoint.host .. " has no address that may be used"
@@ -33,7 +35,9 @@ local function build_request(endpoint, r, options)
         headers[name] = value
     end
     headers.host = endpoint.host
-    if endpoint.internal then -- many providers build their issuer from Host and this header
+    -- An internal endpoint is reached through internalURL, which bypasses the provider's public proxy. Send the header that this proxy
+    -- would add, because many providers build their issuer URL from it and from Host.
+    if endpoint.internal then
         headers["x-forwarded-proto"] = "https"
     end
     local request = http.request(endpoint.to, options.method, endpoint.target, headers)
@@ -48,6 +52,7 @@ end
 --- @tparam table pdk the services that the proxy offers to filters (plugin development kit)
 -- @treturn table an object with the functions get, verify and call
 function _M.new(pdk)
+    -- `providers` looks up pushed providers by name. `key_cache` fetches newer signing keys when a provider rotates them.
     local ngx, providers = ngx, pdk.setting(parse_provider)
     local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
@@ -57,7 +62,7 @@ function _M.new(pdk)
 
     --- @treturn table|nil the named provider; nil if the daemon has not pushed it
     function self.get(name, r)
-        return (providers:get(name, r.stamp))
+        return (providers:get(name, r.stamp)) -- r.stamp identifies the version of the configuration
     end
 
     --- Count one failed verification against a client's rate limit.
@@ -83,9 +88,10 @@ function _M.new(pdk)
 
     --- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function check_signature(provider, parsed, r, store)
-        -- Use only the first 8 bytes of the IP, because an IPv6 client controls a whole /64.
+        -- The rate limit applies to each namespace, key set and client IP. Use only the first 8 bytes of the IP, because an IPv6
+        -- client controls a whole /64.
         local client = "jwt " .. store.namespace .. " " .. provider.keysID
-            .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
+            .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         if not count_failure(store, client) then
             return "too many invalid tokens came from this address", 429
         end
@@ -96,10 +102,12 @@ function _M.new(pdk)
         if valid then
             return
         end
+        -- Count one failure for each key that was tried, because each attempt costs CPU time.
         for _ = 1, tried do
             count_failure(store, client)
         end
-        -- The provider may have rotated its keys, so fetch them and try again.
+        -- If no known key matches the token, or the token has no key ID, the provider may have rotated its keys. Fetch them and try
+        -- again. `renewed` is the same table as key_list if nothing new was fetched.
         if tried == 0 or not parsed.header.kid then
             local renewed = key_cache.renewed(provider, r)
             if renewed ~= key_list and verify_with_keys(parsed, renewed) then
@@ -122,6 +130,7 @@ function _M.new(pdk)
     -- @return the claims; or nil, a constant error message, and a status: 401, 429 or 503
     function self.verify(provider, text, audiences, r, conf)
         local parsed, reason = token.parse(text)
+        -- token.refusal validates the claims, and returns an error message or nil.
         reason = reason
             or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
         if reason then
@@ -141,10 +150,11 @@ function _M.new(pdk)
     function self.call(endpoint, r, options)
         local upstream, request = build_request(endpoint, r, options)
         if not upstream then
-            return nil, request
+            return nil, request -- `request` holds the error message in this case
         end
         local response, err = pdk.call(upstream, request)
-        r:refresh()
+        r:refresh() -- pick up any configuration that was pushed during the wait
+        -- pdk.call returns a response without a body if it could not read the whole body.
         if response and not response.body and response.status ~= 204 then
             return nil, "the answer is incomplete, or larger than 256 KiB"
         end

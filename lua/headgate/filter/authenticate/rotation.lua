@@ -1,6 +1,19 @@
 --- Follows an identity provider's key rotation from inside nginx. Normally the headgate daemon pushes the signing keys (JWKS), but they
 -- can change between two pushes or while the daemon is down. One worker then fetches the keys and stores them in a shared dict for the
 -- other workers. The fetched keys replace the pushed keys until the daemon pushes different ones.
+--
+-- Fields of a `provider`:
+--   jwks        the HTTP endpoint that serves its keys; nil if it has none
+--   keysID      identifies the keys that the daemon has pushed
+--   usable      the parsed keys that this worker uses
+--   fetched     when these keys were fetched; nil for pushed keys
+--   first_used  when this worker first used the provider
+--
+-- Entries of the shared dict, where ID is the keysID:
+--   "keys ID"          the fetched JWKS as JSON
+--   "keys at ID"       when it was fetched
+--   "keys asked ID"    exists for MIN_FETCH_INTERVAL after a fetch has started
+--   "keys running ID"  exists while a fetch is in progress
 local json = require "headgate.filter.authenticate.json"
 local keys = require "headgate.filter.authenticate.keys"
 
@@ -11,6 +24,7 @@ local _M = {}
 local MIN_FETCH_INTERVAL, TIMEOUT, MAX_AGE, POLL_INTERVAL = 10, 5, 600, 0.02
 local REQUEST = { method = "GET", timeout = TIMEOUT }
 
+-- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
     local set = body and json.object(body)
     local list = set and keys.published(set.keys)
@@ -48,6 +62,7 @@ function _M.new(deps)
     local function start_fetch(provider, r)
         local running_key = "keys running " .. provider.keysID
         local upstream, request = deps.prepare(provider.jwks, r, REQUEST)
+        -- dict:add fails if the entry exists, so only one worker starts a fetch in each interval.
         if upstream and dict:add("keys asked " .. provider.keysID, true, MIN_FETCH_INTERVAL) then
             dict:set(running_key, true, TIMEOUT)
             if not deps.later(0, fetch, provider, upstream, request) then
@@ -88,7 +103,7 @@ function _M.new(deps)
             repeat
                 ngx.sleep(POLL_INTERVAL)
             until not dict:get(running_key) or now() >= deadline
-            r:refresh()
+            r:refresh() -- pick up any configuration that was pushed during the wait
             load_shared_keys(provider)
         end
         return provider.usable

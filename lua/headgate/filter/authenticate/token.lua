@@ -23,22 +23,26 @@ function _M.parse(text)
     if type(text) ~= "string" or #text > MAX_BYTES then
         return nil, MALFORMED
     end
+    -- A token is HEADER.CLAIMS.SIGNATURE. Each step runs only if the previous one succeeded, so `claims` is nil after any error.
     local first_dot = text:find(".", 1, true)
     local second_dot = first_dot and text:find(".", first_dot + 1, true)
     local signature = second_dot and base64url.decode(text:sub(second_dot + 1))
     local header = signature and decode_segment(text:sub(1, first_dot - 1))
     local claims = header and decode_segment(text:sub(first_dot + 1, second_dot - 1))
+    -- The key ID (kid) is optional, but must be a string if it is present.
     if not claims or header.kid ~= nil and type(header.kid) ~= "string" then
         return nil, MALFORMED
     elseif not keys.knows(header.alg) then
         return nil, "the algorithm of the token is not supported"
     elseif header.crit ~= nil then
+        -- `crit` lists extensions that the recipient must understand, and this parser supports none.
         return nil, "the token has a critical header"
     end
     local signed = text:sub(1, second_dot - 1)
     return { header = header, claims = claims, signed = signed, signature = signature }
 end
 
+-- Report whether the `aud` claim, a string or a list, names one of the accepted audiences.
 local function has_audience(aud, audiences)
     for _, audience in ipairs(type(aud) == "table" and aud or { aud }) do
         for _, wanted in ipairs(audiences) do
@@ -67,6 +71,8 @@ local NONE = {}
 -- @treturn string|nil an error message; nil if the claims are valid
 function _M.refusal(claims, issuer, audiences, now, optional)
     optional = optional or NONE
+    -- The standard claims are iss (issuer), aud (audience), exp (expiry), nbf (not before) and sub (subject). An optional aud or exp
+    -- is still validated if the token has it.
     local aud, exp, sub = claims.aud, claims.exp, claims.sub
     if claims.iss ~= issuer then
         return _M.OTHER_ISSUER

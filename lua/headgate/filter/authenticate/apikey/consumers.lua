@@ -31,12 +31,15 @@ end
 function _M.build(decoded)
     local records = assert(ngx.decode_base64(decoded.digests))
     local count = floor(#records / RECORD_BYTES)
+    -- Use about one bucket for each record, and at least one bucket.
     local buckets = count + 1
     local starts = new_array("int[?]", buckets + 1)
+    -- Count the records of each bucket in the slot of the following bucket.
     for i = 0, count - 1 do
         local next_bucket = bucket_of(records, i * RECORD_BYTES + 1, buckets) + 1
         starts[next_bucket] = starts[next_bucket] + 1
     end
+    -- A running sum turns these counts into start indexes.
     for i = 1, buckets do
         starts[i] = starts[i] + starts[i - 1]
     end
@@ -56,6 +59,7 @@ local function search(words, digest, from, to)
     if C.memcmp(words + i * RECORD_WORDS, digest, DIGEST_BYTES) == 0 then
         return i
     end
+    -- Only one word was equal, by chance. Continue after this record.
     return search(words, digest, i + 1, to)
 end
 
@@ -68,6 +72,7 @@ function _M.find(page, digest)
     if not i then
         return nil
     end
+    -- Decode the record's last four bytes, the offset of the name. Add 1, because Lua strings are indexed from 1.
     local a, b, c, d = byte(page.records, i * RECORD_BYTES + DIGEST_BYTES + 1, (i + 1) * RECORD_BYTES)
     local start = ((a * 256 + b) * 256 + c) * 256 + d + 1
     return (sub(page.names, start, find(page.names, " ", start, true) - 1))

@@ -20,10 +20,15 @@ local function key_digest(conf, r)
     if r ~= last_request or conf.key ~= last_header or value ~= last_value then
         local key = value
         if key and conf.bearer then
+            -- Strip the "Bearer " prefix and any further spaces. A header with another scheme carries no API key.
             key = key:sub(1, #BEARER):lower() == BEARER and key:sub(#BEARER + 1)
             key = key and key:byte() == SPACE and key:match("^ +(.*)") or key
         end
-        last_digest = count <= 1 and (key and key ~= "" and crypto.digest("sha256", key) or NO_KEY)
+        if count > 1 then
+            last_digest = false
+        else
+            last_digest = key and key ~= "" and crypto.digest("sha256", key) or NO_KEY
+        end
         last_request = r
         last_header = conf.key
         last_value = value
@@ -32,7 +37,9 @@ local function key_digest(conf, r)
 end
 
 function _M.new(pdk)
+    -- `pages` looks up the shards of API keys that the headgate daemon has pushed to nginx.
     local pages = pdk.setting(consumers.build)
+    -- `early` allows the router's fast path. `remembers` declares that requests with the same key get the same claims table.
     local hooks = { early = function() return true end, remembers = true }
     -- cache[conf][digest] holds the claims of a valid key. It is valid until the daemon pushes new configuration, which changes r.stamp.
     local cache, count, cache_stamp = {}, 0, nil
@@ -42,8 +49,10 @@ function _M.new(pdk)
         local page = pages:get(conf.pages[digest:byte() % #conf.pages + 1], r.stamp)
         local name = page and consumers.find(page, digest)
         if not name then
+            -- 401 means that the key is unknown, and 503 that the page has not been loaded.
             return nil, page and 401 or 503
         end
+        -- Start with an empty cache if it is full or outdated.
         if count == MAX_CACHED or r.stamp ~= cache_stamp then
             cache, count, cache_stamp = {}, 0, r.stamp
         end
@@ -53,6 +62,7 @@ function _M.new(pdk)
         return claims
     end
 
+    -- Return the consumer's claims; nil if the request has no API key; or nil and an HTTP status.
     local function find_consumer(conf, r)
         local digest = key_digest(conf, r)
         if digest == NO_KEY then
@@ -67,18 +77,22 @@ function _M.new(pdk)
         return look_up(conf, digest, r)
     end
 
+    -- Prepare the configuration once. entry.policy is the name of the EdgePolicy, and `owner` is the level at which it is attached.
     function hooks.build(conf, route, entry, owner)
+        -- The template holds the claims that all consumers share. conf.claims is a list of { name, value } pairs.
         conf.template = { sub = "", iss = conf.issuer }
         for _, pair in ipairs(conf.claims or {}) do
             conf.template[pair[1]] = pair[2]
         end
+        -- conf.from is the name of the header that carries the API key.
         conf.key = conf.from:lower()
         conf.bearer = conf.key == "authorization"
         conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
         -- Declaring the header as a credential hides it from the backend.
         credentials.declare_credential(route, conf.key, {
             id = entry.policy, owner = owner,
-            -- Authorization may be meant for the backend, unless it holds one of these keys.
+            -- Authorization may be meant for the backend, so it is hidden only if it holds one of these keys. If the keys are not
+            -- loaded (503), hide it to be safe.
             recognizes = conf.bearer and function(r)
                 local claims, status = find_consumer(conf, r)
                 return claims or status == 503
@@ -95,6 +109,7 @@ function _M.new(pdk)
         return claims, status
     end
 
+    -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
         return status or 401, status ~= 503 and conf.challenge or nil
     end

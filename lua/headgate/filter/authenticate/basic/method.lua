@@ -8,8 +8,10 @@ local _M = { title = "a password" }
 --- Implement forwardPassword. The Authorization header is normally withheld from the backend; restore it if this method has
 -- authenticated the request.
 local function restore_password(conf, policy, r)
+    -- The client's identity claims are stored under the policy's name. Their issuer shows which method has produced them.
     local claims = r[policy]
     local header = claims and claims.iss == conf.issuer and credentials.withheld(r, "authorization")
+    -- Forwarding is forbidden if another check of the route keeps the same header from the backend.
     if header and credentials.may_forward(r.route, "authorization", policy) then
         ngx.req.set_header("Authorization", header)
     end
@@ -28,24 +30,28 @@ function _M.new(pdk)
         -- Report whether the Authorization header belongs to this policy and must be withheld. The header is left for the backend if
         -- the policy does not know the user, or if the route is in the policy's namespace and the path is exempt.
         local function recognizes(r)
-            local user = r.get("remote_user")
+            local user = r.get("remote_user") -- the user name that nginx has parsed from the header
             if not user or same_namespace and r:exempt(entry) then
                 return false
             end
+            -- `users` maps names to password hashes. If it is not loaded, withhold the header to be safe.
             local users = users_of(conf, r)
             return not users or users[user] ~= nil
         end
+        -- Declaring the header as a credential hides it from the backend and from other filters.
         credentials.declare_credential(route, "authorization", {
             id = entry.policy, owner = owner, recognizes = recognizes,
             forwarded = conf.forwardPassword,
         })
         if conf.forwardPassword then
+            -- A handover is a function that runs after all checks have allowed the request.
             credentials.declare_handover(route, function(r)
                 restore_password(conf, entry.policy, r)
             end)
         end
     end
 
+    -- Return the user's claims; nil if the request has no Basic credentials; or nil and an HTTP status.
     function hooks.identify(conf, r)
         local header = credentials.read(r, "authorization") or ""
         if header:sub(1, #"basic "):lower() ~= "basic " then
@@ -60,6 +66,7 @@ function _M.new(pdk)
         return nil, status
     end
 
+    -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
         status = status or 401
         return status, status == 401 and "Basic realm=" .. conf.quoted_realm or nil

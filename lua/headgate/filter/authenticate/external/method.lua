@@ -1,6 +1,13 @@
 --- The external authentication method (external.Conf in Go). Like the auth-url annotation, it asks an authentication server about each
 -- request, and it turns the server's response headers into identity claims. docs/internals/pdk.md describes the hooks and the request
 -- object `r`.
+--
+-- A `result` describes the server's response:
+--   status      200 if the request is allowed
+--   copied      the values of the response headers that become claims
+--   challenges  its WWW-Authenticate headers
+--   cookies     its Set-Cookie headers
+--   refusal     the whole response, if it is a rejection that must be passed on to the client
 local auth_reason = require "headgate.pdk.auth_reason"
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
@@ -12,6 +19,7 @@ local _M = { title = "the consent of an authentication server" }
 local function split_commas(text)
     local list = {}
     for element in text:gmatch("[^,]+") do
+        -- Trim whitespace. The second pattern handles an element of one character.
         list[#list + 1] = element:match("%S.*%S") or element:match("%S")
     end
     return list
@@ -26,7 +34,7 @@ local function claims_of(conf, values)
             claims[name] = name == "groups" and split_commas(values[i]) or values[i]
         end
     end
-    if not conf.asks_verified then
+    if not conf.reads_email_verified then
         claims.email_verified = claims.email and true
     end
     return claims
@@ -40,18 +48,21 @@ function _M.new(pdk)
 
     function hooks.build(conf, _, entry)
         conf.policy = entry.policy
+        -- conf.verified describes the verified TLS connection to an https server, or is nil.
         auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
-            conf.asks_verified = conf.asks_verified or name == "email_verified"
+            conf.reads_email_verified = conf.reads_email_verified or name == "email_verified"
         end
     end
 
     -- Ask the server, and save the result in r.external for the other hooks. Return the claims; or nil and whether the check failed. A
     -- 401 is no failure: it means that the client has not signed in.
     function hooks.identify(conf, r)
+        -- Keep X-Forwarded-Host from naming another host of this gateway, whose access rules may differ.
         r:pin_host()
         -- `relays` means that the server's rejections are passed on to the client. Such a server expects a normalized path, and might
         -- allow /public/../admin by its prefix. So reject paths with dot segments.
+        -- Otherwise call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
         local result = conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri"))
             and AMBIGUOUS_PATH or credentials.with_disclosed(r, conf.policy, server.check, conf.server)
         r.external = r.external or {}
@@ -65,15 +76,16 @@ function _M.new(pdk)
     -- Redirect the client to the sign-in page, or pass on the server's rejection.
     function hooks.sign_in(conf, r, failed)
         if conf.server.signIn and not failed then
-            return r:redirect(conf.server.fill_sign_in(r), 302)
+            return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL
         end
         local result = r.external[conf]
         if result.refusal then
-            result.edits = relayed_headers(result.refusal)
+            result.edits = relayed_headers(result.refusal) -- applied later by hooks.header
             return r:respond(result.status, auth_reason(result.status), result.refusal.body or "")
         end
     end
 
+    -- Return the status and the WWW-Authenticate challenges for a rejected request.
     function hooks.refuse(conf, r)
         local result = r.external[conf]
         -- This hook cannot set a Location header, so a redirect from the server becomes a 400.

@@ -14,15 +14,17 @@ local MAX_BODY = 32 * 1024 * 1024
 -- @treturn boolean|nil whether a signature is valid; or nil and an HTTP status if the body cannot be read
 local function verify(conf, signed, r)
     local macs = {}
-    for i, key in ipairs(conf.decoded) do
+    for i, key in ipairs(conf.decoded_keys) do
         macs[i] = crypto.begin_hmac("sha256", key)
         macs[i]:update(signed.prefix)
     end
+    -- Stream the body through all HMACs in one pass.
     local body_read, status = body.each(r, MAX_BODY, function(chunk)
         for _, mac in ipairs(macs) do
             mac:update(chunk)
         end
     end)
+    -- Compare all pairs in constant time, without stopping at the first match.
     local valid = false
     for _, mac in ipairs(macs) do
         local expected = mac:final()
@@ -38,29 +40,33 @@ function _M.new()
 
     function hooks.build(conf)
         conf.parse = styles[conf.style] or error("unknown style of signature", 0)
-        conf.decoded = {}
+        conf.decoded_keys = {}
         for i, key in ipairs(conf.keys) do
-            conf.decoded[i] = assert(ngx.decode_base64(key))
+            conf.decoded_keys[i] = assert(ngx.decode_base64(key))
         end
     end
 
     --- Return the sender's claims; nil if the request is unsigned; or nil and a status. Malformed and expired signatures are rejected
     -- before the body is read.
     function hooks.identify(conf, r)
+        -- The parser returns nil if there is no signature header, and false if the header is malformed.
         local signed = conf.parse(r)
         if signed == nil then
             return nil
         elseif not signed or not signed.signatures[1]
             or signed.time and math.abs(ngx.time() - signed.time) > conf.maxAge then
+            -- The header is malformed, has no usable signature, or has a timestamp more than maxAge seconds away from now.
             return nil, 401
         end
         local valid, status = verify(conf, signed, r)
         if valid then
+            -- A webhook has no user, so the issuer also serves as the subject.
             return { sub = conf.issuer, iss = conf.issuer }
         end
         return nil, status or 401
     end
 
+    -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
         status = status or 401
         return status, status == 401 and 'HMAC style="' .. conf.style .. '"' or nil

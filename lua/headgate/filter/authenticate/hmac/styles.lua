@@ -25,6 +25,7 @@ local function parse_time(digits)
     return digits and #digits <= 12 and digits:find("^%d+$") and tonumber(digits)
 end
 
+-- Decode the first MAX_SIGNATURES valid matches of a pattern.
 local function find_signatures(text, pattern, decode)
     local signatures = {}
     for encoded in text:gmatch(pattern) do
@@ -47,8 +48,9 @@ end
 function _M.stripe(r)
     local header = single_header(r, "stripe-signature")
     if not header then
-        return header
+        return header -- nil or false
     end
+    -- With a leading comma, the patterns below also match the first field.
     header = "," .. header
     local time = header:match(",t=([^,]*)")
     local signatures = find_signatures(header, ",v1=(" .. ("%x"):rep(64) .. ")", from_hex)
@@ -62,13 +64,14 @@ end
 _M["standard-webhooks"] = function(r)
     local header = single_header(r, "webhook-signature")
     if not header then
-        return header
+        return header -- nil or false
     end
     local id, time = single_header(r, "webhook-id"), single_header(r, "webhook-timestamp")
     if not id or id:find(".", 1, true) or not parse_time(time) then
         return false
     end
     return {
+        -- With a leading space, the pattern also matches the first signature.
         signatures = find_signatures(" " .. header, " v1,(%S+)", ngx.decode_base64),
         prefix = id .. "." .. time .. ".", time = parse_time(time),
     }

@@ -47,9 +47,12 @@ end
 function _M.new(pdk)
     local ngx, providers = ngx, provider.new(pdk)
     local cache = memory.new(pdk.now, CACHE_BYTES)
+    -- `early` allows the router's fast path. `remembers` declares that requests with the same token get the same claims table.
     local hooks = { early = function() return true end, remembers = true }
 
+    -- Prepare the configuration once. conf.header or conf.cookie names the place of the token, and entry.policy names the EdgePolicy.
     function hooks.build(conf, route, entry)
+        -- All workers count invalid tokens in this store, to rate-limit the clients that send them.
         conf.failures = pdk.store("rates", entry.policy)
         if conf.header then -- The backend receives the token, so tell the response cache that this header is a credential.
             route.credentials = route.credentials or {}
@@ -66,6 +69,7 @@ function _M.new(pdk)
             conf.provider, conf.header or "", table.concat(optional),
             conf.trustEmail and "trustEmail" or "", unpack(conf.audiences or {}),
         }
+        -- Prefix each part with its length, so that different settings cannot produce the same string.
         for i, part in ipairs(parts) do
             parts[i] = #part .. ":" .. part
         end
@@ -79,6 +83,7 @@ function _M.new(pdk)
         if conf.bearer and not scheme_end then
             return nil
         end
+        -- Look up the identity provider and its keys. It is missing if the headgate daemon has not pushed it to nginx.
         local issuer = providers.get(conf.provider, r)
         if not issuer then
             return nil, { status = 503 }
@@ -90,15 +95,17 @@ function _M.new(pdk)
                 claims.email_verified = true
             end
             local expires = claims.exp or math.huge
-            cache:set(cache_key, FIXED_VERSION, { text = text, claims = claims, ends = expires },
+            -- The last argument estimates the entry's size in bytes: the token, and as much again for its claims.
+            cache:set(cache_key, FIXED_VERSION, { text = text, claims = claims, expires = expires },
                 CACHE_TTL, 2 * #text)
             return claims
         end
         -- A policy may have several JWT methods. Record whether any of them has a more specific error than a wrong issuer.
-        r.jwt_is_known = r.jwt_is_known or why ~= OTHER_ISSUER
+        r.jwt_has_specific_error = r.jwt_has_specific_error or why ~= OTHER_ISSUER
         return nil, { status = status, why = why }
     end
 
+    -- Return the token's claims; nil if the request has no token; or nil and a failure.
     function hooks.identify(conf, r)
         local text, count = read_token(conf, r)
         if not text and conf.header then -- another check may have removed and saved the header
@@ -111,7 +118,7 @@ function _M.new(pdk)
         end
         local cache_key = conf.version .. text:sub(SUFFIX_START)
         local cached = cache:get(cache_key, FIXED_VERSION)
-        if cached and text == cached.text and ngx.now() < cached.ends then
+        if cached and text == cached.text and ngx.now() < cached.expires then
             return cached.claims
         end
         return verify(conf, tostring(text), cache_key, r)
@@ -123,7 +130,7 @@ function _M.new(pdk)
             return 401, CHALLENGE
         elseif failure.status ~= 401 then
             return failure.status, nil, RETRY_AFTER[failure.status]
-        elseif failure.why == OTHER_ISSUER and r.jwt_is_known then
+        elseif failure.why == OTHER_ISSUER and r.jwt_has_specific_error then
             return 401 -- the method for the token's issuer says what is wrong
         end
         return 401,
