@@ -10,6 +10,7 @@ local decoded_by_name = setmetatable({}, { __mode = "v" })
 local function load_setting(deps, name)
     local stored = decoded_by_name[name]
     if not stored then
+        -- The dict maps a setting's name to the hash of its JSON, and that hash to the JSON itself.
         local hash = deps.dict:get("setting/" .. name)
         local body = hash and deps.dict:get("body/" .. hash) or error("a policy is missing", 0)
         stored = assert(deps.decode(body))
@@ -26,6 +27,7 @@ local function copy(value)
     end
     local result = {}
     for key, inner in pairs(value) do
+        -- A policy's `except` list stays shared too.
         result[key] = key == "except" and inner or copy(inner)
     end
     return result
@@ -40,6 +42,7 @@ local function resolve_list(deps, list)
         if name then
             local stored = load_setting(deps, name)
             counts[name] = (counts[name] or 0) + 1
+            -- The metatable only holds a reference to the setting, which keeps it in the weak cache.
             list[i] = setmetatable(copy(stored.list[counts[name]]), { keeps_alive = stored })
             for key, value in pairs(reference) do
                 list[i][key] = value
@@ -53,6 +56,7 @@ end
 --   dict    the shared dict that holds the pushed configuration
 --   decode  decodes JSON
 function _M.resolve(deps, pushed)
+    -- In the daemon's JSON, a route with filters is nested under "stepped", and "steps" holds the filters by name.
     local filters = pushed and pushed.stepped and pushed.stepped.steps
     if filters and filters.stored then
         filters.stored = nil -- a marker, not a filter; it makes workers of release 0.3 fail closed

@@ -4,7 +4,7 @@
 --   "_streamed"  passes the body on as it arrives. It is for a body without room on the disk.
 --   "_wide"      also has an HTTP/2 window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
-local SMALL = require("headgate.route.bodies").SMALL
+local SMALL_BODY_BYTES = require("headgate.route.bodies").SMALL
 local namespace_of = require "headgate.route.backend_namespace"
 local upload_memory = require "headgate.route.upload_memory"
 
@@ -41,7 +41,7 @@ function _M.new(deps)
 
     --- Report whether a body is large enough for a wide window. The log phase is required, because it releases the reservation.
     local function needs_window(protocol, length)
-        return (length < 0 or length > SMALL) and config.log_phase
+        return (length < 0 or length > SMALL_BODY_BYTES) and config.log_phase
             and get("server_protocol") == protocol
     end
 
@@ -54,10 +54,13 @@ function _M.new(deps)
     --- @treturn string|nil the suffix of the copy; nil for the route's usual location
     function self.choose_copy(host, route, length)
         local profile = route.profile or _M.DEFAULT_PROFILE
+        -- This location already streams every body, so only the window is left to choose.
         if config.streaming[profile] then
             return gets_wide_window(route, profile, length) and "_wide" or nil
         end
-        if length <= SMALL or route.mustBuffer or not config.streamed_copies[profile]
+        -- Buffer the body as usual if it is small or of unknown length, if the user has asked for buffering, if the location has no
+        -- streaming copy, or if the body fits on the disk.
+        if length <= SMALL_BODY_BYTES or route.mustBuffer or not config.streamed_copies[profile]
             or bodies:fits(host.name, length, route.maxBody, route.profile, route) then
             return nil
         end
@@ -66,9 +69,11 @@ function _M.new(deps)
 
     --- @treturn boolean false if the worker has no memory left for this streamed body
     function self.admit_streamed(route, length)
+        if not (config.http3 and needs_window("HTTP/3.0", length)) then
+            return true
+        end
         -- Over HTTP/3, a GET seems to have a body until the end of its stream has arrived.
-        return not (config.http3 and needs_window("HTTP/3.0", length))
-            or length < 0 and get("request_method") == "GET"
+        return length < 0 and get("request_method") == "GET"
             or reserve_http3(namespace_of(route), window_for(length))
     end
 

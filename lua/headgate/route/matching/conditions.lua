@@ -13,6 +13,8 @@ local NONE = {}
 --- The ngx.re options: anchor at the start, use PCRE's JIT, and compile once. The daemon has already anchored the end.
 _M.REGEX_OPTIONS = "ajo"
 
+-- Return the value of an nginx variable, or false. matcher.header names the cached variable, and matcher.value holds its value.
+-- span.of avoids copying a long value out of nginx's memory.
 local function read_variable(matcher, variable)
     if matcher.header ~= variable then
         matcher.header, matcher.value = variable, matcher.get(variable, span.of) or false
@@ -50,6 +52,7 @@ local function condition(read, name, kind, wanted)
         error("unknown comparison " .. tostring(kind), 0)
     end
     return function(matcher)
+        -- matcher.failure holds the error of an earlier regex. The request will then be rejected, so run no further regexes.
         local value = not matcher.failure and read(matcher, name)
         if not value then
             return false
@@ -65,7 +68,8 @@ local function both(a, b)
     return a and function(matcher) return a(matcher) and b(matcher) or false end or b
 end
 
---- @tparam table rule from the daemon. A header or query condition is { name, kind, value, optional form of the value to match with }.
+--- @tparam table rule from the daemon. A header or query condition is { name, kind, value as the user wrote it }.
+--   An optional fourth element replaces the value for matching, for example with a regex whose end is anchored.
 -- @treturn function|nil function(matcher) reports whether all conditions hold; nil without any
 function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)

@@ -20,12 +20,19 @@ local _M = {}
 
 local NONE = {}
 -- This value of host.paths tells router:match() that the host belongs to a Gateway API listener.
-local PATHS = { rules = true }
--- The fields of a host that build_indexes() sets. They hold positions, not rules. "vague" lists the placeholders of invalid rules.
+local GATEWAY_PATHS = { rules = true }
+-- The fields of a host that build_indexes() sets. They hold positions, not rules:
+--   exact, prefix  the first rule for each path
+--   lengths        the lengths of the prefixes, the longest first
+--   root           the first rule for the prefix "/", which the daemon sends as ""
+--   same_path      the further rules for a path
+--   regex, index   the regex rules, and an index that speeds up their search (regexes.lua)
+--   placeholders   the rules that stand for invalid rules, and reject their requests
+--   page_starts    the first rule of each page
 local INDEXES = {
     "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague", "page_starts",
 }
-local HOST_FIELDS = 16
+local HOST_FIELDS = 16 -- the number of named fields to preallocate
 
 local function copy(route)
     local other = {}
@@ -35,7 +42,7 @@ local function copy(route)
     return other
 end
 
---- Return the version of an inlined route (see below) that does use its own nginx location.
+--- Undo hide_body_profile (below) for a request with a large body: return a cached copy of the route with its own nginx location.
 function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
@@ -46,7 +53,7 @@ end
 
 --- A profile is a named nginx location. If it differs from "location /" only in how it handles large bodies (route.inline),
 -- we hide it, so that all other requests avoid the internal redirect.
-local function inlined(route)
+local function hide_body_profile(route)
     if route.inline then
         route.large_profile, route.profile = route.profile, nil
         route = copy(route) -- the copy is half the size, which saves CPU cache misses
@@ -64,12 +71,13 @@ local function with_rule(route, host, rule)
     return route
 end
 
+-- Convert a rule from the daemon's JSON. In the result, `holds` tests the method, headers and query, if the rule has such conditions.
 local function build_rule(rule, variants, namespace)
     local built = {
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
     built.holds, built.vague = conditions.compile(rule), rule.vague
-    if rule.yields then
+    if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
         built.yields = rule.yields
     end
     if rule.type == "regex" then
@@ -77,7 +85,8 @@ local function build_rule(rule, variants, namespace)
     end
     if rule.weights then
         built.route, built.variants = nil, variants
-        built.bounds = split.bounds(#variants, rule.weights)
+        built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
+        -- The rule is persistent if any of its routes has sticky sessions.
         for _, variant in ipairs(variants) do
             built.persistent = built.persistent or sessions.of(variant) and true or nil
         end
@@ -88,17 +97,19 @@ end
 local function build_page(deps, host, decoded)
     local routes, page = {}, {}
     for i, pushed in ipairs(decoded.routes) do
-        stored_checks.resolve(deps, pushed)
+        stored_checks.resolve(deps, pushed) -- fills in large access checks, which the daemon pushes separately
         local route = deps.route(host.name, pushed)
-        routes[i] = deps.whole and route or inlined(route)
+        routes[i] = deps.whole and route or hide_body_profile(route)
     end
     for i, rule in ipairs(decoded.rules) do
         local variants = {}
-        for k, n in ipairs(rule.to) do
-            local route = routes[n] or error("a rule names a route that is missing", 0)
-            matched_identity.mark(route, rule)
+        -- rule.to lists the numbers of the rule's routes within the page.
+        for k, route_number in ipairs(rule.to) do
+            local route = routes[route_number] or error("a rule names a route that is missing", 0)
+            matched_identity.mark(route, rule) -- notes whether the rule matches on an identity header, which clients could forge
             variants[k] = deps.whole and with_rule(route, host, rule) or route
         end
+        -- A route's source is { kind, namespace, name, ... }.
         page[i] = build_rule(rule, variants, decoded.routes[rule.to[1]].source[2])
     end
     return page
@@ -128,15 +139,16 @@ local function add_to_index(host, index, key, position)
 end
 
 local function index_page(host, page)
-    local before = #host
+    local offset = #host
     for i = 1, #page do
-        local rule, position = page[i], before + i
+        local rule, position = page[i], offset + i
         host[position] = rule
         if rule.vague then
             append(host, "vague", position)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
+            -- The elements are the pattern, the position, the length of its literal prefix, and whether it may be joined with others.
             append(host, "regex", { rule.regex[1], position, rule.regex[3], rule.regex[4] })
         elseif rule.type ~= "prefix" then
             error("unknown type of path " .. tostring(rule.type), 0)
@@ -167,6 +179,7 @@ local function build_indexes(host, pages)
     host.index = regexes.index(host.regex)
 end
 
+-- Report whether two pages would give the same indexes. A page with a regex rule always counts as changed.
 local function same_paths(a, b)
     for i, rule in ipairs(a) do
         local other = b[i] or NONE
@@ -181,18 +194,18 @@ end
 --- Reuse the indexes of the previous version if no path has moved, as after most changes. For a large host, rebuilding them
 -- takes milliseconds. Returns false if they must be rebuilt.
 local function reuse_indexes(host, previous)
-    local pages, before = host.pages, previous and previous.pages or NONE
-    if #pages ~= #before or before == NONE then
+    local pages, previous_pages = host.pages, previous and previous.pages or NONE
+    if #pages ~= #previous_pages or previous_pages == NONE then
         return false
     end
     for i, page in ipairs(pages) do
-        if page ~= before[i] and not same_paths(page, before[i]) then
+        if page ~= previous_pages[i] and not same_paths(page, previous_pages[i]) then
             return false
         end
     end
     move(previous, 1, #previous, 1, host) -- one bulk copy, because the unchanged pages are not in the CPU cache
     for i, page in ipairs(pages) do
-        if page ~= before[i] then
+        if page ~= previous_pages[i] then
             move(page, 1, #page, previous.page_starts[i], host)
         end
     end
@@ -203,14 +216,14 @@ local function reuse_indexes(host, previous)
 end
 
 --- @treturn table the pages in their order, and by their hashes
-local function build_pages(deps, host, hashes, known)
+local function build_pages(deps, host, hashes, previous_pages)
     -- All are fetched before any is decoded, because the next push may drop them.
     local pages = new_table(#hashes, #hashes)
     for i, hash in ipairs(hashes) do
-        pages[i] = known[hash] or deps.dict:get("body/" .. hash) or error("a page is missing", 0)
+        pages[i] = previous_pages[hash] or deps.dict:get("body/" .. hash) or error("a page is missing", 0)
     end
     for i, hash in ipairs(hashes) do
-        pages[i] = known[hash] or build_page(deps, host, assert(deps.decode(pages[i])))
+        pages[i] = previous_pages[hash] or build_page(deps, host, assert(deps.decode(pages[i])))
         pages[hash] = pages[i]
     end
     return pages
@@ -224,7 +237,9 @@ end
 --   dict    the shared dict that holds the pushed configuration
 --   decode  decodes JSON
 function _M.builder(deps)
+    -- The wrapper adds the paths that filters serve themselves, such as login callbacks.
     return own_paths.adding(function(decoded, id, previous)
+        -- A host with neither rules nor pages belongs to an Ingress. decoded.rest is its fallback route.
         if not decoded.rules and not decoded.pages then
             for _, pushed in ipairs(decoded.routes or NONE) do
                 stored_checks.resolve(deps, pushed)
@@ -240,7 +255,7 @@ function _M.builder(deps)
         local name, listener = match(id, "^([^/]*)/(.*)$")
         -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
         local host = decoded.pages and previous and new_table(#previous, HOST_FIELDS) or {}
-        host.id, host.name, host.listener, host.paths = id, name, listener, PATHS
+        host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
         if decoded.pages then
             host.pages = build_pages(deps, host, decoded.pages, previous and previous.pages or NONE)
         end
@@ -272,6 +287,7 @@ end
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
     return function(name, wanted)
+        -- A label's lines are host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
         if match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$") then
             return false -- the label belongs to an Ingress
         end

@@ -4,7 +4,15 @@
 -- a "reading". We route every reading, and reject the request if one of them needs an access check that the request's own route lacks.
 -- The check_* functions return the reason for rejecting, or a false value. See design page 0026 in docs/design.
 --
--- A "ban" is a check that depends on the path, such as a deny prefix. A route is "closed" if it rejects every request.
+-- A "ban" is a check that depends on the path, such as a deny prefix. `r` is the request object. These fields come from the router:
+--   host.listener      set if the host belongs to a Gateway API listener instead of an Ingress
+--   host.only  set if every request of the host goes to that one route
+--   rule.route         the route of a rule; a rule that splits traffic has the list rule.variants instead
+--   route.steps        the route's filters, by name
+--   route.closings     the route's deny prefixes, which are paths that another rule protects
+--   route.unavailable  true if the route is "closed", which means that it rejects every request
+--
+-- The router calls a host "broken" if it exists but could not be loaded. Its checks are unknown, so we fail closed.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -22,10 +30,11 @@ local ANY_PATH = "/\1"
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
---- The different sets of checks that the routes of a host have.
-local function check_sets_of(host)
+--- Return the distinct non-empty sets of checks that the routes of a host have, as table keys. The result is cached in host.checks.
+local function get_check_sets(host)
     if not host.checks then
         local sets = {}
+        -- A Gateway API host is a list of rules, and an Ingress host is a list of routes.
         for _, entry in ipairs(host) do
             for _, route in ipairs(entry.variants or { entry.route or entry }) do
                 local set = checks.of(route)
@@ -43,7 +52,8 @@ local function redirects(rule)
     return steps and steps.redirect and steps.redirect.to
 end
 
-local function describe(reading, route)
+-- Write the reason for a rejection. A source is { kind, namespace, name }. Unprintable bytes of the path are escaped.
+local function describe_rejection(reading, route)
     local source, name = route.source or route.made_by, reading.name or reading.host.name
     return format('a backend may read the request as one for "%s" of host "%s", which %s%s',
         gsub(reading.path, "[^!-~]", escape), name == "" and "*" or name,
@@ -62,14 +72,16 @@ function _M.new(deps)
 
     --- Could any path of a host refuse a request that has passed the checks of a route?
     local function has_stricter_path(host, route)
+        -- Two shortcuts: the host has no other route and no deny prefix, or it is an Ingress host that is known to have no checks.
         if host.only == route and not route.closings
             or host.checks == NONE and not host.listener then
             return false
         end
         local passed = checks.of(route)
+        -- The chain is the host itself and the less specific hosts to which its requests can fall back.
         local chain, broken = router:chain(host)
-        for _, each in ipairs(chain) do
-            for set in pairs(check_sets_of(each)) do
+        for _, candidate_host in ipairs(chain) do
+            for set in pairs(get_check_sets(candidate_host)) do
                 if checks.has_bans(set) or not checks.cover(passed, set) then
                     return true
                 end
@@ -80,7 +92,8 @@ function _M.new(deps)
 
     --- Would a route refuse a reading because of its path?
     -- @treturn table|nil the route that rejects the reading
-    local function banned(r, route, reading, captures)
+    local function find_ban(r, route, reading, captures)
+        -- Test the deny prefixes. Then ask the filters, with a made-up request for the reading, whose field `served` is the real request.
         return router:closing(route, reading.path, reading)
             or route.steps and deps.filters.refuses({
                 host = reading.host, route = route, path = reading.path, captures = captures,
@@ -92,22 +105,23 @@ function _M.new(deps)
     --- Find a route of the rule that would reject this reading, or that needs a check which the request has not passed.
     -- If the rule splits traffic, a closed route counts only if all of the rule's routes are closed.
     local function find_blocking_route(r, rule, reading)
-        local passed, closed, served = checks.of(r.route), nil, false
+        local passed, closed_route, has_open_route = checks.of(r.route), nil, false
         for _, route in ipairs(rule.variants or { rule.route }) do
             local required = checks.of(route)
             if route.unavailable == true then
-                closed = route
+                closed_route = route
+            -- r.rule is the rule that the request has matched. Its routes need only be tested for bans.
             elseif rule ~= r.rule and not checks.cover(passed, required) then
                 return route
             else
-                local refusal = checks.has_bans(required) and banned(r, route, reading, rule.captures)
+                local refusal = checks.has_bans(required) and find_ban(r, route, reading, rule.captures)
                 if refusal then
                     return refusal
                 end
-                served = true
+                has_open_route = true
             end
         end
-        return not served and closed
+        return not has_open_route and closed_route
     end
 
     --- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
@@ -127,11 +141,12 @@ function _M.new(deps)
             end
             route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
+        -- Also try the rules that match only if letter case and a trailing slash are ignored. The flag makes bans match that way too.
         reading.loose = true
         for _, other in ipairs(loose_rules) do
             route = route or find_blocking_route(r, other, reading)
         end
-        return route and describe(reading, route)
+        return route and describe_rejection(reading, route)
     end
 
     --- Check the readings in which an escape such as "%20" stays encoded, but only against rules whose own path has that escape.
@@ -144,6 +159,8 @@ function _M.new(deps)
         for _, path in ipairs(paths) do
             if readings.has_text_escapes(path) then
                 local rule, err = router:rule(host, path)
+                -- Match again with each "%" replaced by a byte that no rule contains. A different result means that the rule has the
+                -- escape.
                 local rule_without_escapes = router:rule(host, (gsub(path, "%%", "\1"))) or NONE
                 local reason = err and UNDECIDED
                     or rule and (rule.route or rule) ~= (rule_without_escapes.route or rule_without_escapes)
@@ -155,6 +172,7 @@ function _M.new(deps)
         end
     end
 
+    -- Check every reading of a request target on one host. `name` is set only while the readings of a hostname are checked.
     local function check_all_readings(r, host, target, name)
         if not has_stricter_path(host, r.route) then
             return nil
@@ -181,28 +199,33 @@ function _M.new(deps)
         if not names then
             return "the host name is too long, and has characters that no name may have"
         end
-        local joined = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
-        local reason = joined and check_all_readings(r, r.host, joined, name)
+        -- A backend that joins Host and target into one URL reads the end of a name such as "a.example\admin" as the start of the path.
+        local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
+        local reason = joined_target and check_all_readings(r, r.host, joined_target, name)
         for _, other in ipairs(names) do
             local host, broken, refusal = router:host(other, r.stamp)
-            reason = reason or (broken or refusal)
-                and format('a backend may read the host name as "%s", which is refused', other)
-                or host and (check_all_readings(r, host, target, other)
-                    or joined and check_all_readings(r, host, joined, other))
+            if not reason and (broken or refusal) then
+                reason = format('a backend may read the host name as "%s", which is refused', other)
+            elseif not reason then
+                reason = host and (check_all_readings(r, host, target, other)
+                    or joined_target and check_all_readings(r, host, joined_target, other))
+            end
         end
         return reason
     end
 
     --- Reject ".." in a rewritten path. The rules describe paths before the rewrite, so we cannot tell where it leads.
     local function check_rewrite(r)
-        local route, rules, path = r.route, r.snippet, r.path
+        local route, snippet, path = r.route, r.snippet, r.path
+        -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
+        -- Otherwise, go on only if the route has a rewrite filter, or a snippet has rewritten the path (internal) or sets the target.
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
         elseif not (route.steps or NONE).rewrite
-            and not (rules and (rules.internal or rules.scope.target)) then
+            and not (snippet and (snippet.internal or snippet.scope.target)) then
             return nil
         end
-        if readings.climbs(path) and has_stricter_path(r.host, route) then
+        if readings.climbs(path) and has_stricter_path(r.host, route) then -- climbs: some reading has the segment ".."
             return 'a backend may find ".." in the rewritten path, and so reach a path of the host '
                 .. "that has a check"
         end
@@ -218,6 +241,7 @@ function _M.new(deps)
             return true
         end
         local other, broken, refusal = router:host(name, stamp)
+        -- Another name of the same host matters only with deny prefixes, because they can depend on the hostname.
         return broken or refusal
             or other and (other ~= host or route.closings) and has_stricter_path(other, route)
     end
@@ -227,16 +251,19 @@ function _M.new(deps)
     -- @treturn table r
     function self.judge(r)
         r.path = tostring(r.path)
+        -- r.carried is the state of a request that was routed again, in this case to fetch an error page.
         if r.carried and r.carried.page then
             return r -- the path of an error page comes from the configuration, not from the client
         end
         local get = r.phase.get
         local name, target = get("host") or "", get("request_uri")
+        -- In two cases, the backend gets the normalized path instead of the client's target: after an internal redirect, and after
+        -- request.lua has resolved the dot segments for a Gateway API host.
         if r.phase.ngx.req.is_internal()
             or r.host.listener and not r.host.only and has_dot_segments(target, r.path) then
             target = escape(r.path) -- as nginx will write it
         end
-        r.judged = true
+        r.judged = true -- tells filters.lua to call refusal()
         r.ambiguity = check_all_readings(r, r.host, target)
             or not readings.is_plain_name(name) and check_hostnames(r, name, target)
         return r
@@ -246,9 +273,10 @@ function _M.new(deps)
     -- @treturn string|nil
     function self.refusal(r)
         return r.ambiguity
+            -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
             or r.rerouted and not r.is_page and check_all_readings(r, r.host, escape(r.rerouted))
-            or r.evades and r:evades()
-            and "a backend may read the path as one that a snippet limits or rewrites"
+            -- The snippet filter has set r.evades if it has examined another reading.
+            or r.evades and r:evades() and "a backend may read the path as one that a snippet limits or rewrites"
             or check_rewrite(r)
     end
 

@@ -1,5 +1,12 @@
 --- Describes the access checks of a route as a set of strings, with one string per check. Equal checks give equal strings.
 -- So we can tell whether a request that has passed the checks of one route has also passed the checks of another route.
+--
+-- The checks come from these fields of a route:
+--   steps        the settings of its filters, by name
+--   steps.auth   authentication by Ingress annotations; `any` is true for "satisfy any"
+--   steps.rules  its nginx snippet; `restricts` is true if the snippet rejects some requests
+--   clients      the name of its IP allow-list
+--   closings     its deny prefixes, which are paths that another rule protects
 local filter_list = require "headgate.route.filter_list"
 
 local concat, format, sort = table.concat, string.format, table.sort
@@ -33,7 +40,7 @@ end
 local function new_describer(filter)
     local ignored = { owner = true } -- a policy is the same check, whoever has attached it
     local custom_describer = filter.handler.checks
-    local part = filter.handler.part
+    local part = filter.handler.part -- if set, the module handles only this field of the filter's settings
     for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
     end
@@ -49,16 +56,18 @@ local function new_describer(filter)
 end
 
 -- Maps the name of a filter to its describing functions. An unknown filter counts as one check that consists of all its settings.
-local FILTERS, UNKNOWN = {}, { function(conf) return serialize(conf, NONE) end }
+local DESCRIBERS, UNKNOWN_FILTER_DESCRIBERS = {}, { function(conf) return serialize(conf, NONE) end }
 for _, filter in ipairs(filter_list) do
-    local list = FILTERS[filter.name] or {}
-    FILTERS[filter.name], list[#list + 1] = list, filter.check and new_describer(filter) or nil
+    DESCRIBERS[filter.name] = DESCRIBERS[filter.name] or {}
+    if filter.check then -- filters that are no access checks keep an empty list
+        table.insert(DESCRIBERS[filter.name], new_describer(filter))
+    end
 end
 
 local function describe_checks(name, conf, route)
     local texts = {}
-    for _, checks in ipairs(FILTERS[name] or UNKNOWN) do
-        for _, check in ipairs({ checks(conf, route) }) do
+    for _, describer in ipairs(DESCRIBERS[name] or UNKNOWN_FILTER_DESCRIBERS) do
+        for _, check in ipairs({ describer(conf, route) }) do
             texts[#texts + 1] = check
         end
     end
@@ -67,6 +76,7 @@ local function describe_checks(name, conf, route)
     end
     -- With "satisfy any", passing one alternative is enough, so all alternatives together form a single check.
     local snippet = route.steps.rules or NONE
+    -- Add the alternatives that admit a client by its IP address, including the allow and deny rules of a snippet.
     texts.byAddress, texts.clients = conf.byAddress, route.clients
     texts.lists = snippet.restricts and snippet.id or nil
     return { serialize(texts, NONE) }
@@ -78,23 +88,31 @@ local shared_sets = setmetatable({}, { __mode = "v" })
 --- Make the set for a pushed route. Its filters must not have been prepared yet.
 -- @treturn table|nil nil if it has no check
 function _M.build(route)
-    local filters, set, all = route.steps or NONE, {}, {}
+    local filters, set, descriptions = route.steps or NONE, {}, {}
     for name, conf in pairs(filters) do
         for _, check in ipairs(describe_checks(name, conf, route)) do
-            all[#all + 1] = name .. " " .. check
+            descriptions[#descriptions + 1] = name .. " " .. check
         end
     end
-    all[#all + 1] = not (filters.auth or NONE).any and route.clients or nil
-    all[#all + 1] = (route.closings or (filters.rules or NONE).restricts) and BANS or nil
-    all[#all + 1] = (filters.redirect or NONE).hidesChecks and "hidden by app-root" or nil
-    if #all == 0 then
+    -- With "satisfy any", the allow-list is already part of the authentication check.
+    if route.clients and not (filters.auth or NONE).any then
+        descriptions[#descriptions + 1] = route.clients
+    end
+    if route.closings or (filters.rules or NONE).restricts then
+        descriptions[#descriptions + 1] = BANS
+    end
+    -- The app-root redirect has replaced a protected rule for "/". This entry stands for that rule's checks.
+    if (filters.redirect or NONE).hidesChecks then
+        descriptions[#descriptions + 1] = "hidden by app-root"
+    end
+    if #descriptions == 0 then
         return nil
     end
-    sort(all)
-    for _, check in ipairs(all) do
+    sort(descriptions)
+    for _, check in ipairs(descriptions) do
         set[check] = true
     end
-    local name = concat(all, "\n")
+    local name = concat(descriptions, "\n")
     set = shared_sets[name] or set
     shared_sets[name] = set
     return set

@@ -2,9 +2,9 @@
 -- their path. For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
 -- The daemon computes the list (model.Closing in Go, route.closings here).
 local conditions = require "headgate.route.matching.conditions"
-local covers = require("headgate.route.matching").covers
+local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
-local other_ending = require("headgate.http.text").other_ending
+local toggle_trailing_slash = require("headgate.http.text").other_ending
 local rewrite = require "headgate.http.rewrite"
 
 local byte, lower, sub = string.byte, string.lower, string.sub
@@ -41,7 +41,7 @@ local function matches(matcher, rule, path)
         found, _, err = matcher.re_find(path, rule.path, REGEX_OPTIONS)
         matcher.failure = matcher.failure or err
     else
-        found = covers(rule, path)
+        found = matches_path(rule, path)
     end
     return found and (not rule.holds or rule.holds(matcher))
 end
@@ -59,15 +59,17 @@ local function matches_loosely(matcher, rule, path)
         path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
     }
     return matches(matcher, caseless, lower(path))
-        or matches(matcher, caseless, other_ending(lower(path)))
+        or matches(matcher, caseless, toggle_trailing_slash(lower(path)))
 end
 
+-- A wildcard such as "*.example.com" matches every name that ends in ".example.com".
 local function matches_hostname(wanted, name)
     return name == wanted or byte(wanted) == STAR and sub(name, 1 - #wanted) == sub(wanted, 2)
 end
 
 local function applies(matcher, deny_prefix, path, reading)
     local match = reading.loose and matches_loosely or matches
+    -- A deny prefix may be limited to one port or hostname. If the request's port is unknown, it applies (fail closed).
     if deny_prefix.port and (port_of(matcher.get) or deny_prefix.port) ~= deny_prefix.port
         or deny_prefix.host and not matches_hostname(deny_prefix.host, reading.name or matcher.get("host") or "")
         or not match(matcher, deny_prefix, path) then
@@ -86,6 +88,7 @@ end
 -- @tparam table|nil reading another interpretation of the URL. Its field `name` replaces $host, and `loose` selects matches_loosely.
 -- @treturn table|nil
 function _M.find(matcher, route, path, reading)
+    -- Clear the header, the query and the regex error that the matcher has kept from its last use.
     matcher.header, matcher.query, matcher.failure = false, false, false
     for _, deny_prefix in ipairs(route.closings) do
         if applies(matcher, deny_prefix, path, reading or NONE) or matcher.failure then

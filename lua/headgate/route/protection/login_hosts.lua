@@ -13,6 +13,7 @@ local function each_wildcard(name, visit)
     visit("")
 end
 
+-- `names` is the set of names with a login. `wildcards_above` is the set of all wildcards that cover one of them.
 local function build_index(names)
     local index = { names = {}, wildcards_above = {} }
     for _, name in ipairs(names) do
@@ -31,6 +32,7 @@ function _M.includes(settings, name)
     end
     settings.login_index = settings.login_index or build_index(settings.loginHosts)
     local index = settings.login_index
+    -- The host is a login's name or a wildcard that covers one. Or, in the next line, a login's wildcard covers the host.
     local found = index.names[name] or index.wildcards_above[name]
     each_wildcard(name, function(wildcard) found = found or index.names[wildcard] end)
     return found == true

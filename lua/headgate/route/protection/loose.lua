@@ -1,6 +1,6 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
 -- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
-local other_ending = require("headgate.http.text").other_ending
+local toggle_trailing_slash = require("headgate.http.text").other_ending
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
 local ipairs, pairs = ipairs, pairs
@@ -13,7 +13,7 @@ local SLASH = byte("/")
 -- A cache that maps each path index of a host to its keys, grouped by their lower-case form.
 local lowercase_keys = setmetatable({}, { __mode = "k" })
 
-local function keys_of(index, text)
+local function find_keys_ignoring_case(index, lower_path)
     if not lowercase_keys[index] then
         local keys = {}
         for key in pairs(index) do
@@ -22,35 +22,41 @@ local function keys_of(index, text)
         end
         lowercase_keys[index] = keys
     end
-    return lowercase_keys[index][text] or NONE
+    return lowercase_keys[index][lower_path] or NONE
 end
 
 --- Append to `results` each spelling of the path that a rule of the host would match, the most specific first.
 -- For example, with a rule for "/admin", the path "/ADMIN/x" yields "/admin/x".
 -- @treturn boolean|nil true if one of these rules has no further conditions, so that less specific rules cannot win
 local function add_spellings(host, path, results)
-    local text, settled = lower(path), false
-    local function add(index, n)
-        for _, key in ipairs(keys_of(index or NONE, sub(text, 1, n))) do
-            results[#results + 1] = key .. sub(path, n + 1)
+    local lower_path, has_unconditional_rule = lower(path), false
+    -- Add the keys of an index that equal the first `length` bytes of the path. An index maps a path to its rule's position in the host.
+    local function add(index, length)
+        for _, key in ipairs(find_keys_ignoring_case(index or NONE, sub(lower_path, 1, length))) do
+            results[#results + 1] = key .. sub(path, length + 1)
             local rule = host[index[key]]
-            settled = settled or not (rule.holds or rule.yields)
+            -- A rule may still lose if it has conditions such as headers (holds), or has delegated some paths to other namespaces.
+            has_unconditional_rule = has_unconditional_rule or not (rule.holds or rule.yields)
         end
     end
     -- host.vague lists the positions of the placeholders for invalid rules.
     for _, position in ipairs(host.vague or NONE) do
         local key = host[position].path
-        results[#results + 1] = sub(text, 1, #key) == lower(key) and key .. sub(path, #key + 1) or nil
+        if sub(lower_path, 1, #key) == lower(key) then
+            results[#results + 1] = key .. sub(path, #key + 1)
+        end
     end
+    -- A Gateway API host (paths.rules) holds its indexes itself. An Ingress host has them in `paths`, and has separate indexes for
+    -- the paths that are older than its regexes (elder). `lengths` lists the lengths of the prefixes, the longest first.
     for _, paths in ipairs(host.paths.rules and { host } or { host.paths, host.paths.elder }) do
         add(paths.exact, #path)
-        for _, n in ipairs(paths.lengths or NONE) do
-            if not settled and (n == #path or byte(path, n + 1) == SLASH) then
-                add(paths.prefix, n)
+        for _, length in ipairs(paths.lengths or NONE) do
+            if not has_unconditional_rule and (length == #path or byte(path, length + 1) == SLASH) then
+                add(paths.prefix, length)
             end
         end
     end
-    return settled
+    return has_unconditional_rule
 end
 
 --- Make the pattern of a path disregard letter case.
@@ -69,10 +75,11 @@ end
 --   strict_rule is the rule that matches the path as the client sent it.
 function _M.new(router)
     local re_find = caseless(router.re_find)
-    local lenient = router:with_regexes(re_find, caseless(router.re_match))
+    local caseless_router = router:with_regexes(re_find, caseless(router.re_match))
 
     local function spellings(host, path)
         local results = { path }
+        -- The chain is the host itself and the less specific hosts to which its requests can fall back.
         for _, chain_host in ipairs(router:chain(host)) do
             if add_spellings(chain_host, path, results) then
                 break
@@ -83,19 +90,21 @@ function _M.new(router)
 
     --- Report whether a rule matches only after the trailing slash was added or removed. A rule that matches both forms
     -- is irrelevant, because it has already lost to strict_rule.
-    local function needs_other_ending(rule, path, strict_rule)
+    local function matches_only_toggled(rule, path, strict_rule)
+        -- An exact rule matches only one form. A regex counts if no exact rule has won, and it does not match the original path.
+        -- The options mean: anchored, ignore case, use the JIT, compile once.
         return rule.type == "exact" or rule.type == "regex" and (strict_rule or NONE).type ~= "exact"
             and not re_find(path, rule.regex[1], "aijo")
     end
 
     return function(host, path, strict_rule)
         local rules = {}
-        for _, path_variant in ipairs({ path, other_ending(path) }) do
+        for _, path_variant in ipairs({ path, toggle_trailing_slash(path) }) do
             for _, spelled in ipairs(spellings(host, path_variant)) do
-                local rule, err = lenient:rule(host, spelled)
+                local rule, err = caseless_router:rule(host, spelled)
                 if err then
                     return nil
-                elseif rule and (path_variant == path or needs_other_ending(rule, path, strict_rule)) then
+                elseif rule and (path_variant == path or matches_only_toggled(rule, path, strict_rule)) then
                     rules[#rules + 1] = rule
                 end
             end
