@@ -210,7 +210,8 @@ local function reserve_space(self, host, length, share, route)
     add(self, total_counter, kib)
     add(self, namespace_counter, kib)
     add(self, host_counter, kib)
-    if exceeds_share(self, total_counter, host_counter, share) or exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE) then
+    if exceeds_share(self, total_counter, host_counter, share)
+        or exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE) then
         add(self, total_counter, -kib)
         add(self, namespace_counter, -kib)
         add(self, host_counter, -kib)

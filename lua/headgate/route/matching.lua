@@ -164,11 +164,11 @@ end
 _M.covers = covers
 
 --- Find a placeholder that applies to this request. A placeholder stands for an invalid rule, and rejects the requests that the rule
--- may have been meant to match. host.vague lists the positions of the placeholders.
+-- may have been meant to match. host.placeholders lists the positions of the placeholders.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
 -- @tparam number|nil position the position of the winner, if it belongs to this host
 local function find_placeholder(self, host, path, winner, position)
-    local placeholders = host.vague
+    local placeholders = host.placeholders
     for i = 1, #placeholders do
         local rule = host[placeholders[i]]
         if position and placeholders[i] > position then
@@ -215,11 +215,11 @@ local function find_matching_prefix(prefixes, path)
 end
 
 --- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as "/pay".
--- rule.yields lists these paths. The other namespaces' rules for them go first, even on a less specific hostname.
+-- rule.delegated_paths lists these paths. The other namespaces' rules for them go first, even on a less specific hostname.
 -- @treturn table|nil the rule that overrides `rule`
 local function delegated_rule(self, host, path, rule)
     local wider_host, broken = next_wider_host(self, host)
-    local prefix = (wider_host or broken) and find_matching_prefix(rule.yields, path)
+    local prefix = (wider_host or broken) and find_matching_prefix(rule.delegated_paths, path)
     while prefix and wider_host do
         local position = best_position(self, wider_host, path)
         local found = position and wider_host[position]
@@ -227,8 +227,8 @@ local function delegated_rule(self, host, path, rule)
         if found and found.namespace ~= rule.namespace
             and (found.type ~= "prefix" or #found.path >= #prefix) then
             -- That rule may in turn be overridden by a further delegation, or by a placeholder.
-            return found.yields and delegated_rule(self, wider_host, path, found)
-                or wider_host.vague and find_placeholder(self, wider_host, path, found, position) or found
+            return found.delegated_paths and delegated_rule(self, wider_host, path, found)
+                or wider_host.placeholders and find_placeholder(self, wider_host, path, found, position) or found
         end
         wider_host, broken = next_wider_host(self, wider_host)
     end
@@ -249,13 +249,13 @@ local function find_rule(self, host, path)
         end
         rule = wider_host and (wider_host.paths.exact and find_filter_path_rule(wider_host, path)
             or find_rule(self, wider_host, path))
-    elseif rule.yields then
+    elseif rule.delegated_paths then
         local delegated = delegated_rule(self, host, path, rule)
         if delegated then
             return delegated
         end
     end
-    return host.vague and find_placeholder(self, host, path, rule, position) or rule
+    return host.placeholders and find_placeholder(self, host, path, rule, position) or rule
 end
 
 --- Find the rule for a path of the current request.
@@ -284,9 +284,9 @@ end
 -- @tparam table host a result of host()
 -- @return the route, or nil; nil, because there are no captures; and an error message if matching has failed
 function _M:match(host, path)
-    -- Fast path: host.only is set if every request of the host goes to that one route.
-    if host.only then
-        return host.only
+    -- Fast path: host.single_route is set if every request of the host goes to that one route.
+    if host.single_route then
+        return host.single_route
     end
     local rule, err = _M.rule(self, host, path)
     if not rule then

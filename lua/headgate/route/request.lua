@@ -196,8 +196,8 @@ function _M.new(context, deps)
 
         -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
         -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
-        -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.only).
-        if not is_plain_path and host.listener and not host.only
+        -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.single_route).
+        if not is_plain_path and host.listener and not host.single_route
             and has_dot_segments(get("request_uri", span.of), path) then
             span.store(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
         end

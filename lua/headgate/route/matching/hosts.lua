@@ -30,7 +30,7 @@ local GATEWAY_PATHS = { rules = true }
 --   placeholders   the rules that stand for invalid rules, and reject their requests
 --   page_starts    the first rule of each page
 local INDEXES = {
-    "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague", "page_starts",
+    "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "placeholders", "page_starts",
 }
 local HOST_FIELDS = 16 -- the number of named fields to preallocate
 
@@ -76,9 +76,9 @@ local function build_rule(rule, variants, namespace)
     local built = {
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
-    built.holds, built.vague = conditions.compile(rule), rule.vague
+    built.holds, built.is_placeholder = conditions.compile(rule), rule.vague
     if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
-        built.yields = rule.yields
+        built.delegated_paths = rule.yields
     end
     if rule.type == "regex" then
         built.regex = rule.regex
@@ -143,8 +143,8 @@ local function index_page(host, page)
     for i = 1, #page do
         local rule, position = page[i], offset + i
         host[position] = rule
-        if rule.vague then
-            append(host, "vague", position)
+        if rule.is_placeholder then
+            append(host, "placeholders", position)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
@@ -183,7 +183,7 @@ end
 local function same_paths(a, b)
     for i, rule in ipairs(a) do
         local other = b[i] or NONE
-        if rule.path ~= other.path or rule.type ~= other.type or rule.vague ~= other.vague
+        if rule.path ~= other.path or rule.type ~= other.type or rule.is_placeholder ~= other.is_placeholder
             or rule.regex then
             return false
         end
@@ -262,8 +262,8 @@ function _M.builder(deps)
         if not (host.pages and reuse_indexes(host, previous)) then
             build_indexes(host, host.pages or { build_page(deps, host, decoded) })
         end
-        -- Most hosts send every request to one route. host.only is a shortcut to that route, which saves two table lookups.
-        host.only = host.root == 1 and not host[1].holds and not host[1].yields and host[1].route
+        -- Most hosts send every request to one route. host.single_route is a shortcut to that route, which saves two table lookups.
+        host.single_route = host.root == 1 and not host[1].holds and not host[1].delegated_paths and host[1].route
             or nil
         return host
     end)

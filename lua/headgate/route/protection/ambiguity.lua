@@ -6,7 +6,7 @@
 --
 -- A "ban" is a check that depends on the path, such as a deny prefix. `r` is the request object. These fields come from the router:
 --   host.listener      set if the host belongs to a Gateway API listener instead of an Ingress
---   host.only  set if every request of the host goes to that one route
+--   host.single_route  set if every request of the host goes to that one route
 --   rule.route         the route of a rule; a rule that splits traffic has the list rule.variants instead
 --   route.steps        the route's filters, by name
 --   route.closings     the route's deny prefixes, which are paths that another rule protects
@@ -73,7 +73,7 @@ function _M.new(deps)
     --- Could any path of a host refuse a request that has passed the checks of a route?
     local function has_stricter_path(host, route)
         -- Two shortcuts: the host has no other route and no deny prefix, or it is an Ingress host that is known to have no checks.
-        if host.only == route and not route.closings
+        if host.single_route == route and not route.closings
             or host.checks == NONE and not host.listener then
             return false
         end
@@ -260,7 +260,7 @@ function _M.new(deps)
         -- In two cases, the backend gets the normalized path instead of the client's target: after an internal redirect, and after
         -- request.lua has resolved the dot segments for a Gateway API host.
         if r.phase.ngx.req.is_internal()
-            or r.host.listener and not r.host.only and has_dot_segments(target, r.path) then
+            or r.host.listener and not r.host.single_route and has_dot_segments(target, r.path) then
             target = escape(r.path) -- as nginx will write it
         end
         r.judged = true -- tells filters.lua to call refusal()

@@ -36,11 +36,11 @@ local function add_spellings(host, path, results)
             results[#results + 1] = key .. sub(path, length + 1)
             local rule = host[index[key]]
             -- A rule may still lose if it has conditions such as headers (holds), or has delegated some paths to other namespaces.
-            has_unconditional_rule = has_unconditional_rule or not (rule.holds or rule.yields)
+            has_unconditional_rule = has_unconditional_rule or not (rule.holds or rule.delegated_paths)
         end
     end
-    -- host.vague lists the positions of the placeholders for invalid rules.
-    for _, position in ipairs(host.vague or NONE) do
+    -- host.placeholders lists the positions of the placeholders for invalid rules.
+    for _, position in ipairs(host.placeholders or NONE) do
         local key = host[position].path
         if sub(lower_path, 1, #key) == lower(key) then
             results[#results + 1] = key .. sub(path, #key + 1)
