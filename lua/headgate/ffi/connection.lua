@@ -43,10 +43,11 @@ void ERR_clear_error(void);
 void headgate_set_verify(void *ssl, int mode, int (*callback)(int)) __asm__("SSL_set_verify");
 int abs(int n);
 int shutdown(int fd, int how);
-typedef struct { int fd; short asked, found; } headgate_polled;
+typedef struct { int fd; short events, revents; } headgate_polled;
 int headgate_poll(headgate_polled *sockets, unsigned long count, int ms) __asm__("poll");
 ]]
 
+-- Constants of Linux. FAMILIES maps the address kinds of ngx.ssl to AF_INET and AF_INET6.
 local FAMILIES = { inet = 2, inet6 = 10 }
 local SHUT_RDWR, POLLRDHUP = 2, 0x2000
 -- SSL_VERIFY_PEER and SSL_VERIFY_FAIL_IF_NO_PEER_CERT.
@@ -57,6 +58,7 @@ local ADDRESS_BYTES = 64
 -- The length of the ID of a set of authorities. It tells our contexts from nginx's own, which are hashes of 20 bytes.
 local CONTEXT_BYTES = 32
 
+-- Output buffers for C calls, which are reused to avoid allocations.
 local address_buffer, context_length = new_array("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
 
 local function current_connection()
@@ -73,6 +75,7 @@ function _M.destination()
         local size = C.ngx_inet_ntop(FAMILIES[kind], bytes, address_buffer, ADDRESS_BYTES)
         return ffi_string(address_buffer, size), ssl.server_port()
     end
+    -- On a Unix socket, use the PROXY header. proxy_addresses() returns " <source IP> <destination IP> <source port> <destination port>".
     local ssl_object = handshake.current()
     local header = ssl_object and handshake.proxy_addresses(ssl_object) or ""
     local address, port = header:match("^ %S+ (%S+) %d+ (%d+)$")
@@ -80,6 +83,8 @@ function _M.destination()
 end
 
 --- Call this in the ClientHello phase when nginx terminates TLS itself, instead of passing the connection through.
+-- It turns on OpenSSL's read-ahead for this connection, as nginx expects. Read-ahead is off for the listener's new connections,
+-- because passthrough needs the bytes after the ClientHello to stay in the socket.
 function _M.keep()
     local ssl_object = handshake.current()
     if ssl_object then
@@ -107,6 +112,7 @@ end
 --- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client. That function's
 -- callback also accepts every client, but leaves signature errors in OpenSSL's error queue, and nginx logs them as an alert.
 function _M.tolerate()
+    -- Our replacement callback accepts every certificate and clears the error queue.
     C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().tolerate)
 end
 
@@ -139,14 +145,16 @@ end)
 --- Verify the client's certificate again, because the authorities have changed since the handshake.
 -- This way, a CA rotation closes only the connections of clients that are no longer trusted.
 -- @tparam string id of the authorities
--- @param authorities as ngx.ssl parses them, or nil
--- @treturn boolean
+-- @param authorities the CA certificates, as ngx.ssl parses them, or nil
+-- @treturn boolean true if the certificate is still valid
 function _M.verify_again(id, authorities)
+    -- Fail closed if there are no CAs now, or if the handshake was not bound to any CAs.
     if not authorities or not _M.authorities() then
         return false
     end
     local connection = current_connection()
-    -- In an nginx that is built with QUIC, c.ssl[0] is the QUIC stream and c.ssl[1] is the TLS state. Otherwise c.ssl[0] is the TLS state.
+    -- Find nginx's TLS state, whose first field is OpenSSL's SSL object. In an nginx that is built with QUIC, ssl[0] is the
+    -- QUIC stream (NULL except for HTTP/3) and ssl[1] is the TLS state. In other builds, ssl[0] is the TLS state.
     local ssl_object = connection.ssl[(connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0") and 1 or 0][0]
     local session, store_context = C.SSL_get_session(ssl_object), C.X509_STORE_CTX_new()
     local valid = store_context ~= nil and C.X509_STORE_CTX_init(store_context, nil,
@@ -159,6 +167,7 @@ function _M.verify_again(id, authorities)
     end
     C.X509_STORE_CTX_free(store_context)
     C.ERR_clear_error()
+    -- Bind the session to the new ID, so that later requests need not repeat the verification.
     return valid and C.SSL_SESSION_set1_id_context(session, id, #id) == 1
 end
 
@@ -170,8 +179,9 @@ function _M.closed()
     elseif fits.upstream and client_has_left(current_connection()) then
         return true
     end
+    -- nginx has not noticed a close, so ask the kernel, without waiting.
     local socket = ffi.new("headgate_polled", current_connection().fd, POLLRDHUP)
-    return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.found, POLLRDHUP) ~= 0
+    return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.revents, POLLRDHUP) ~= 0
 end
 
 --- Close the client's connection without a response. With HTTP/2, status 444 would reset only the stream, and some clients

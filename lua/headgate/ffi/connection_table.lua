@@ -6,7 +6,12 @@
 -- to be cleaned up when the request ends. See docs/design/0049-overload.md.
 --
 -- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
--- @param shape the sizes and flags that layout.lua has measured
+-- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
+--   connection_bytes  the size of one entry ("slot") of the table
+--   socket_offset     the offset in bytes of the second part of a connection's fields (headgate_socket)
+--   reusable_flag     the bit that marks an idle client, which nginx may close at any time
+--   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
+--   capacity          how many connections the worker has file descriptors for
 -- @tparam string trusted the CIDRs of the trusted proxies, separated by spaces
 return function(shape, trusted)
     local bit = require "bit"
@@ -52,6 +57,7 @@ return function(shape, trusted)
     --- @treturn number how many idle clients there are
     -- @return the connection that has been idle for longest; it is valid only if there is one
     function _M.idle_clients()
+        -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
         local link = cast(BYTES, cycle.reusable_connections_queue[0])
         local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.socket_offset)
         return tonumber(cycle.reusable_connections_n), oldest
@@ -74,11 +80,13 @@ return function(shape, trusted)
         return C.headgate_inet_pton(AF_INET6, text, bytes) == 1 and ffi.string(bytes, 16) or ""
     end
 
+    -- Report whether a binary address has the same first `bits` bits as a binary network address.
     local function in_network(address, network, bits)
         local whole_bytes = math.floor(bits / 8)
         if #address ~= #network or address:sub(1, whole_bytes) ~= network:sub(1, whole_bytes) then
             return false
         end
+        -- Compare the remaining high bits of the next byte.
         local difference = bit.bxor(address:byte(whole_bytes + 1) or 0, network:byte(whole_bytes + 1) or 0)
         return bit.rshift(difference, 8 - bits % 8) == 0
     end
@@ -94,7 +102,7 @@ return function(shape, trusted)
     end
 
     local function ip_of(c)
-        local text = ffi.string(c.addr_text.data, c.addr_text.len)
+        local text = ffi.string(c.addr_text.data, c.addr_text.len) -- the variable avoids a tail call, which LuaJIT cannot compile
         return text
     end
     _M.ip_of = ip_of
@@ -102,6 +110,7 @@ return function(shape, trusted)
     --- Each HTTP/3 stream takes a slot, and a client keeps about five control streams open even
     -- while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
+        -- In an nginx with QUIC, ssl[0] points to the stream, whose parent is the client's QUIC connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
@@ -120,16 +129,16 @@ return function(shape, trusted)
     --   "client"      from any other client
     local function kind_of(slot)
         local c, socket = connection_at(slot)
-        if c.fd == -1 or band(socket.flags, REUSABLE) ~= 0 then
+        if c.fd == -1 or band(socket.flags, REUSABLE) ~= 0 then -- a free slot or an idle client
             return nil
-        elseif c.io.listening == nil then
+        elseif c.io.listening == nil then -- no listener accepted it, so nginx opened it to a backend
             return band(socket.flags, IDLE) ~= 0 and "pooled" or "backend"
-        elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then
+        elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then -- an internal socket
             return nil
         elseif band(socket.flags, SHARED) ~= 0 then
             -- This is HTTP/3, whose socket belongs to all of its clients.
             return is_stream_of_idle_client(c) and "idle stream" or "client"
-        elseif c.log.account >= 0 then
+        elseif c.log.account >= 0 then -- account numbers are stored negated, so this connection has no account
             return "incomplete"
         end
         local request = cast(REQUEST, c.log.context.request)
@@ -138,6 +147,7 @@ return function(shape, trusted)
         elseif request.write_event_handler == nil then
             return "incomplete" -- the headers of a further request on a keep-alive connection
         end
+        -- A running read timer means that nginx is waiting for more of the request.
         return band(c.read.flags, C.HEADGATE_TIMER_SET) ~= 0 and "receiving" or "client"
     end
     _M.kind_of = kind_of
@@ -196,7 +206,8 @@ return function(shape, trusted)
             accounts = {}, slow_clients = {}, excess = {}, incomplete = {}, pooled = {},
             idle_streams = 0,
         }
-        local has_backend = {} -- by the number of a client's connection
+        -- First pass: classify every slot, and set aside the connections that are waiting for their client.
+        local has_backend = {} -- the key is log.connection, the serial number of the client's connection
         local maybe_slow = {}
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
@@ -213,6 +224,7 @@ return function(shape, trusted)
                 table.insert(maybe_slow, slot)
             end
         end
+        -- Second pass: a waiting connection with a backend counts towards its Service. Group the others by client IP.
         local by_ip = {}
         for _, slot in ipairs(maybe_slow) do
             local c = connection_at(slot)

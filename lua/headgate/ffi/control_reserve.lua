@@ -26,9 +26,10 @@ return function()
     local ACTIVE = 8 -- the flag of an event that nginx is waiting for
 
     local spares = {}
-    local control -- the listening connection
+    local control_listener -- the listening connection
     local _M = {}
 
+    -- Open spare descriptors until the reserve is complete. An eventfd is only a cheap way to occupy a descriptor.
     local function refill()
         while #spares < SPARES do
             local fd = C.eventfd(0, O_CLOEXEC)
@@ -52,7 +53,7 @@ return function()
             or not ffi.string(address.path):find("/control%.sock$") then
             return false
         end
-        control = listener
+        control_listener = listener
         refill()
         return true
     end
@@ -68,7 +69,8 @@ return function()
         if #spares > 0 then
             return true
         end
-        C.close(C.accept(control.fd, nil, nil))
+        -- That was the last spare. Use it to accept and close the connection, and then take it back.
+        C.close(C.accept(control_listener.fd, nil, nil))
         refill()
         return false
     end
@@ -76,8 +78,8 @@ return function()
     --- Listen on the control socket again, if a failed accept has made nginx pause all sockets.
     -- The others stay paused, so that new clients go to workers that have descriptors.
     function _M.keep_listening()
-        if control and not is_active(control.read) then
-            C.ngx_event_actions.add(control.read, READ_EVENT, 0)
+        if control_listener and not is_active(control_listener.read) then
+            C.ngx_event_actions.add(control_listener.read, READ_EVENT, 0)
         end
     end
 

@@ -36,6 +36,7 @@ local PIPE_BYTES = 1024 * 1024
 local function table_size()
     local file, _, errno = io.open("/proc/self/status")
     if not file then
+        -- EMFILE means that all descriptors are in use, so the limit itself is the bound.
         return errno == EMFILE and C.headgate_fd_limit() or nil
     end
     local size = tonumber((file:read("*a") or ""):match("FDSize:%s*(%d+)"))
@@ -67,6 +68,7 @@ function _M.count(yield)
             return nil
         end
         for i = 0, count - 1 do
+            -- poll returns POLLNVAL for a number that is not an open descriptor.
             open = open + (probes[i].returned == POLLNVAL and 0 or 1)
         end
     end
@@ -75,7 +77,7 @@ end
 
 --- @treturn number how many descriptors this process may have open
 function _M.limit()
-    local limit = C.headgate_fd_limit()
+    local limit = C.headgate_fd_limit() -- the variable avoids a tail call, which LuaJIT cannot compile
     return limit
 end
 
@@ -104,6 +106,7 @@ end
 function _M.log_pipes()
     local found = {}
     for fd = FIRST_AFTER_STDERR, (table_size() or 0) - 1 do
+        -- F_GETPIPE_SZ succeeds only on a pipe.
         if C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0
             and bit.band(C.headgate_fd_control(fd, F_GETFL, 0), O_APPEND) ~= 0 then
             found[#found + 1] = fd
@@ -129,6 +132,7 @@ end
 
 --- Report whether fd still refers to the in-memory file that divert() created. nginx closes that file when it reopens its logs.
 function _M.is_diverted(fd)
+    -- F_GET_SEALS returns 0 for our in-memory file, which has no seals, and fails for a pipe.
     return C.headgate_fd_control(fd, F_GET_SEALS, 0) == 0
 end
 

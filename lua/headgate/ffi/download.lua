@@ -35,8 +35,9 @@ end
 
 --- Watch the response of a request. The result must be dropped when that request ends.
 function _M.of(request)
+    -- `peer` is nginx's state of the backend connection. The connection may be reused, so remember its byte count so far.
     local peer = ffi.cast(REQUEST, request).upstream.peer
-    return setmetatable({ peer = peer, before = received_bytes(peer) or 0 }, mt)
+    return setmetatable({ peer = peer, initial_bytes = received_bytes(peer) or 0 }, mt)
 end
 
 --- Watch the response of the current request. Call this in the header filter.
@@ -47,7 +48,7 @@ end
 --- @treturn number|nil the bytes that have arrived since watching began; nil once the download has ended
 function _M:bytes()
     local total = received_bytes(self.peer)
-    return total and total - self.before
+    return total and total - self.initial_bytes
 end
 
 --- Reset the backend connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.

@@ -11,11 +11,11 @@ local C = ffi.C
 local _M = {}
 
 pcall(ffi.cdef, [[
-int headgate_stamp(int64_t *at) __asm__("time");
+int headgate_store_time(int64_t *at) __asm__("time");
 int headgate_open(const char *path, int flags) __asm__("open");
 int headgate_close(int fd) __asm__("close");
 int headgate_dup2(int from, int to) __asm__("dup2");
-int headgate_most_files(void) __asm__("getdtablesize");
+int headgate_max_open_files(void) __asm__("getdtablesize");
 intptr_t headgate_readlink(const char *path, char *into, size_t size) __asm__("readlink");
 ]])
 
@@ -25,7 +25,7 @@ local WRITE_ONLY, PATH_MAX = 1, 4096
 --- Find the descriptor of a temporary file, which nginx has already unlinked. The name of the file is a unique number.
 local function find_descriptor(path)
     local suffix, link = path:match("/%d+$") .. " (deleted)", new_array("char[?]", PATH_MAX)
-    for fd = 0, C.headgate_most_files() - 1 do
+    for fd = 0, C.headgate_max_open_files() - 1 do
         local n = C.headgate_readlink("/proc/self/fd/" .. fd, link, PATH_MAX)
         if n > 0 and ffi.string(link, n):sub(-#suffix) == suffix then
             return fd
@@ -51,8 +51,10 @@ end
 -- @treturn function watch(has_room) starts to watch the current request. Whenever the body has grown, the watcher
 --   calls has_room(bytes, complete), and stops the upload if the result is false.
 function _M.new(deps)
-    local ngx, watched, running = deps.ngx, {}, false
+    -- `watched` has one entry per upload. Its key is a C integer, `ended_at`, that becomes non-zero when the request ends.
+    local ngx, watched, is_polling = deps.ngx, {}, false
 
+    -- Stop the upload if it has grown beyond the allowed space. variable.of() reads an nginx variable of any request.
     local function check_body(body)
         local r = body.request
         local bytes = tonumber(variable.of(r, "request_length"))
@@ -75,29 +77,31 @@ function _M.new(deps)
     local function poll_bodies()
         while next(watched) do
             ngx.sleep(POLL_SECONDS)
-            for ended, body in pairs(watched) do
-                if ended[0] ~= 0 then
-                    watched[ended] = nil
+            for ended_at, body in pairs(watched) do
+                if ended_at[0] ~= 0 then
+                    watched[ended_at] = nil
                 elseif not body.stopped then
                     check_body(body)
                 end
             end
         end
-        running = false
+        is_polling = false
     end
 
     return function(has_room)
         local request = deps.get_request()
+        -- The flags in `fits` say whether our C declarations match the running nginx. If they do not, the body is not watched.
         local cleanup = fits.cleanup and fits.variable and C.ngx_http_cleanup_add(request, 0) or nil
         if cleanup == nil then
             return
         end
         -- The timer must not touch a freed request. We register C's time() as a cleanup handler, so nginx writes a non-zero
-        -- timestamp into `ended` before it frees the request, no matter how the request ends.
-        local ended = ffi.new("int64_t[1]")
-        watched[ended] = { request = request, has_room = has_room }
-        cleanup.handler, cleanup.data = ffi.cast("void *", C.headgate_stamp), ended
-        running = running or deps.later(0, poll_bodies) ~= nil
+        -- timestamp into `ended_at` before it frees the request, no matter how the request ends.
+        local ended_at = ffi.new("int64_t[1]")
+        watched[ended_at] = { request = request, has_room = has_room }
+        cleanup.handler, cleanup.data = ffi.cast("void *", C.headgate_store_time), ended_at
+        -- Start the polling loop, unless it is already running.
+        is_polling = is_polling or deps.later(0, poll_bodies) ~= nil
     end
 end
 

@@ -49,12 +49,16 @@ local EARLY_OUTPUT_BYTES = 16384
 local POOL_BYTES = 1024
 local MANY_CONNECTIONS = 2 ^ 30
 
+-- Looking up a C symbol raises an error if nginx was built without it, here without HTTP/2.
 local supported, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_begin) end)
 local has_active_counter = pcall(function() return C.h2c_active end) -- only with stub_status
 
---- Is it a plain TCP connection at its first request, in a worker that uses epoll?
+--- Report whether c is a plain TCP connection at its first request, in a worker that uses epoll.
 local function can_restart(c)
+    -- layout.socket() returns the fields of a connection whose offset depends on the nginx build.
     local socket = layout.socket(c)
+    -- The ssl fields are NULL without TLS. The second line checks the assumptions of clone_connection(): both addresses have
+    -- the same length, and there is only one log. nginx allocates cycle.files only for event methods other than epoll.
     return socket.requests == 1 and c.type == SOCK_STREAM and c.ssl[0] == nil and c.ssl[1] == nil
         and socket.local_socklen == c.socklen and c.pool.log == c.log and c.read.log == c.log
         and C.ngx_cycle.files == nil
@@ -62,6 +66,7 @@ end
 
 --- Return all bytes that nginx has read, starting at the request line. Returns nil if that line is not in the connection's buffer.
 local function consumed_bytes(c)
+    -- The value of $request points to the request line inside nginx's read buffer.
     local name = ffi.new("headgate_name", #"request", "request")
     local line = C.ngx_http_get_variable(get_request(), name,
         C.ngx_hash_key(name.text, name.length)).data
@@ -106,6 +111,7 @@ local function clone_connection(old, fd)
         ffi.copy(to, from, size)
         return to
     end
+    -- Copy the log and the addresses into the new pool, because the old pool is freed with the old connection.
     local log = copy(old.log, ffi.sizeof("headgate_log"))
     c.pool, c.log, pool.log, c.read.log, c.write.log = pool, log, log, log, log
     c.io, c.type = old.io, old.type
@@ -115,7 +121,8 @@ local function clone_connection(old, fd)
     local new_socket, old_socket = layout.socket(c), layout.socket(old)
     new_socket.number, new_socket.start_time = old_socket.number, old_socket.start_time
     new_socket.local_sockaddr, new_socket.local_socklen = copy(old_socket.local_sockaddr, old.socklen), old.socklen
-    C.h2c_no_delay(c) -- on the client's socket; nginx remembers it
+    -- Set TCP_NODELAY while c still has the client's socket. nginx remembers that, and does not try it on the socket pair.
+    C.h2c_no_delay(c)
     c.fd = fd
     -- The connection must be able to write from the start. If the HEADERS frame of an empty
     -- response has to wait, nginx ends the stream a second time with a DATA frame.
@@ -150,6 +157,7 @@ end
 -- @treturn string|nil an error message
 function _M.restart(prefix, sleep)
     local old = ffi.cast("headgate_request *", get_request()).connection
+    -- layout.fits.h2c is true if our C declarations match the running nginx.
     if not supported or not layout.fits.h2c or not can_restart(old) then
         return "this build of nginx is not supported; install nginx 1.25.1 or newer"
     end
@@ -160,6 +168,7 @@ function _M.restart(prefix, sleep)
         return "too many open files"
     end
     local nginx_end, lua_end = pair[0], pair[1]
+    -- Write the consumed bytes into one end of the socket pair, and create the new connection on the other end.
     bytes = prefix .. bytes
     local new = C.h2c_write(lua_end, bytes, #bytes) == #bytes and clone_connection(old, nginx_end)
     if not new then
@@ -167,8 +176,10 @@ function _M.restart(prefix, sleep)
         C.h2c_close(lua_end)
         return "the worker has no room for another connection"
     end
+    -- Relay nginx's first frames to the client until the replay is over.
     while forward_output(lua_end, old.fd) do
         if new.read.handler ~= HTTP2_INIT_HANDLER then -- the new connection has read the replayed bytes
+            -- Take both connections out of epoll, move the client's socket to the new connection's descriptor, and register it again.
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)
             C.h2c_dup2(old.fd, nginx_end)

@@ -31,7 +31,9 @@ local CLIENT_HELLO = 1
 local HEADER, VERSION, RANDOM = 4, 2, 32
 local MAX_ADDRESS_TEXT = 128
 
+-- A reusable output argument for OpenSSL's getters.
 local out = ffi.new("const unsigned char *[1]")
+-- Looking up a C symbol raises an error if this nginx or its TLS library lacks the symbol.
 local supported = pcall(function()
     return C.ngx_ssl_connection_index, C.SSL_client_hello_get0_ciphers, C.BIO_s_null,
         C.SSL_get_fd, C.SSL_get_SSL_CTX, C.SSL_CTX_ctrl, C.SSL_set_read_ahead
@@ -48,7 +50,7 @@ function _M.current()
         or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
         return nil
     end
-    -- The pointer to the TLS state comes one word later in an nginx that is built with QUIC.
+    -- The pointer to nginx's TLS state comes one word later in an nginx that is built with QUIC. The state begins with the SSL object.
     local ssl = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
     return ssl ~= nil and ssl[0] or nil
 end
@@ -75,6 +77,7 @@ function _M.client_hello(ssl)
     if C.SSL_has_pending(ssl) ~= 0 then
         return nil, "nginx has read data that follows the ClientHello"
     end
+    -- OpenSSL has no getter for the whole message. Save the random bytes, to verify below that we have found its start.
     C.SSL_client_hello_get0_random(ssl, out)
     local random = ffi_string(out[0], RANDOM)
     local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
@@ -91,7 +94,7 @@ function _M.client_hello(ssl)
     return ffi_string(message, HEADER + message[1] * 65536 + message[2] * 256 + message[3])
 end
 
---- @treturn string " source destination port port" of the PROXY header, or "" without one
+--- @treturn string " <source IP> <destination IP> <source port> <destination port>" of the PROXY header, or "" without a header
 function _M.proxy_addresses(ssl)
     local c = ffi.cast("headgate_connection *", C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index))
     local proxy_header = c.proxy_protocol

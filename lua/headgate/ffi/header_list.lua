@@ -25,6 +25,7 @@ pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 --   find(name)      returns the first value of a header or nil, and how often the header was sent
 function _M.new(deps)
     local get_request, C = deps.get_request, deps.nginx
+    -- All requests reuse the array `headers`, which grows on demand. nginx requires the output argument `truncated`, but we ignore it.
     local capacity, truncated = 64, ffi.new("int[1]")
     local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
     local words_per_header = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
@@ -48,7 +49,9 @@ function _M.new(deps)
         local entries, header_count = list()
         local first = cast(WORDS, entries)
         local found = C.wmemchr(first, #name, header_count * words_per_header)
-        if found ~= nil and (found - first) % words_per_header ~= 0 then -- matched the length of a value, so search on
+        -- A match that is not the first word of an entry is something else, such as the length of a value, so search on.
+        -- One more search is enough, because the result may be a false positive.
+        if found ~= nil and (found - first) % words_per_header ~= 0 then
             found = C.wmemchr(found + 1, #name, header_count * words_per_header - (found + 1 - first))
         end
         return found ~= nil
@@ -64,6 +67,7 @@ function _M.new(deps)
         end
         local word = tonumber(found - start)
         local i = floor(word / words_per_header)
+        -- The match counts only if it is the first word of entry i, which is the length of the name, and if the name is equal too.
         if word == i * words_per_header and C.memcmp(headers[i].key.data, name, #name) == 0 then
             first, count = first or i, count + 1
         end

@@ -27,6 +27,7 @@ local function hash_padded_key(crypto, key, pad)
     return state
 end
 
+-- Precompute the two states that depend only on the key. Each signature then starts from copies of them.
 local function new_signer(crypto, key)
     local inner, outer = hash_padded_key(crypto, key, 0x36), hash_padded_key(crypto, key, 0x5c)
     local state, digest = STATE(), new_array("unsigned char[?]", DIGEST_BYTES)
@@ -37,7 +38,7 @@ local function new_signer(crypto, key)
         ffi.copy(state, outer, STATE_BYTES)
         crypto.SHA1_Update(state, digest, DIGEST_BYTES)
         crypto.SHA1_Final(digest, state)
-        local hash = ffi.string(digest, DIGEST_BYTES)
+        local hash = ffi.string(digest, DIGEST_BYTES) -- the variable avoids a tail call, which LuaJIT cannot compile
         return hash
     end
 end
@@ -50,6 +51,7 @@ end
 -- @treturn function sign(text) returns the 20-byte HMAC of a string or a string.buffer
 function _M.new(key, reference, crypto)
     local ok, sign = pcall(new_signer, crypto or ffi.C, key)
+    -- Use the fast signer only if it agrees with the reference. select(2, ...) takes the result of sign, or its error.
     if ok and select(2, pcall(sign, SELF_TEST_MESSAGE)) == reference(key, SELF_TEST_MESSAGE) then
         return sign
     end

@@ -64,8 +64,14 @@ return function(interface, exports)
         ffi.typeof("protocol *")
     local EVENT_SIZE, timers = ffi.sizeof("event"), C.ngx_event_timer_rbtree
 
-    -- A watch is our state for one request: its deadline timer, the statuses to drop and its TLS settings. The key is the request's
-    -- address.
+    -- A watch is our state for one request. The key is the request's address. A watch has these fields:
+    --   event                           the nginx event of the deadline timer
+    --   codes                           the statuses for which a response is dropped, such as " 500 503 "
+    --   drop_server_errors              true if the SERVER_ERRORS are dropped too
+    --   dropped                         the status of the response that the current try has dropped
+    --   context, server_name, names     the TLS settings; see begin_try
+    --   protocol                        the request's "protocol" struct
+    --   reinit_request, process_header  nginx's original handlers, which our wrappers call
     local watches = {}
 
     local function address_of(r) return tonumber(cast(ADDRESS, r)) end
@@ -92,7 +98,7 @@ return function(interface, exports)
 
     --- Simulate a backend timeout when the deadline passes, and prevent a retry.
     local on_deadline = callback("void (*)(event *)", nil, function(event)
-        local peer = event.data.upstream.peer
+        local peer = event.data.upstream.peer -- event.data is the request
         local c = peer.connection
         if c ~= nil then
             peer.tries = 0
@@ -107,6 +113,8 @@ return function(interface, exports)
         watches[address_of(event.data)] = nil
     end)
 
+    -- Create the watch of a request. The timer event is allocated as the data of a cleanup handler, so nginx passes it to
+    -- on_request_end before it frees the request.
     local function new_watch(r)
         local cleanup = C.ngx_http_cleanup_add(r, EVENT_SIZE)
         assert(cleanup ~= nil, "out of memory")
@@ -128,6 +136,7 @@ return function(interface, exports)
         end
     end
 
+    -- nginx calls reinit_request before each retry.
     wrappers.reinit_request = callback("handler", ERROR, function(r)
         local watch = watches[address_of(r)]
         local result = watch.reinit_request(r)
@@ -135,6 +144,7 @@ return function(interface, exports)
         return result
     end)
 
+    -- Let nginx parse the response header, and then drop the response if its status is unwanted.
     wrappers.process_header = callback("handler", ERROR, function(r)
         local watch = watches[address_of(r)]
         local result, protocol = watch.process_header(r), watch.protocol
@@ -143,21 +153,23 @@ return function(interface, exports)
             protocol.state.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
         local status = tonumber(protocol.state.status)
-        local unwanted = watch.errors and SERVER_ERRORS[status]
+        local unwanted = watch.drop_server_errors and SERVER_ERRORS[status]
             or watch.codes:find(" " .. status .. " ", 1, true)
         -- If the peer has no address, the try is over and nginx is parsing a stale response from the cache.
         if result ~= OK or not unwanted or r.upstream.peer.address[0] == 0 then
             return result
         end
+        -- Pretend that the header is invalid, so that nginx treats the try as failed. Record the header's arrival time for the log.
         watch.dropped, protocol.state.header_time = status, C.ngx_current_msec - protocol.start_time
         return INVALID_HEADER
     end)
 
-    local protocol_word
+    local protocol_word -- caches the offset that find_protocol() has found
 
     --- Find the "protocol" struct, whose offset differs between nginx versions. We recognize it by its last two fields,
     -- which hold the start time and the state of the current try.
     local function find_protocol(r)
+        -- r.states is an array with one state per try. Its last element belongs to the current try.
         local states = r.states
         local state = address_of(states.first + (states.count - 1) * states.size)
         for word = protocol_word or FIRST_WORD, protocol_word or LAST_WORD do
@@ -183,6 +195,7 @@ return function(interface, exports)
     -- TLS settings, and do not resume a session.
     local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
+        -- c.data is the request. nginx's TLS state is in ssl[0], or in ssl[1] in a build with QUIC, and begins with the SSL object.
         local watch, ssl = watches[address_of(c.data)], (c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1])[0]
         if C.SSL_set_SSL_CTX(ssl, watch.context) == nil
             or watch.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, watch.server_name) ~= 1
@@ -204,6 +217,7 @@ return function(interface, exports)
 
     local function hex(byte) return ("%02x"):format(byte:byte()) end
 
+    -- Report whether a subject alternative name is in the list `names`, such as "DNS:a.example IP:c0000201". IPs are in hexadecimal.
     local function is_wanted(name, names)
         if name.type ~= DNS and name.type ~= URI and name.type ~= IP then
             return false
@@ -232,14 +246,15 @@ return function(interface, exports)
     exports = cast("headgate_hooks *", exports)
 
     --- Verify the backend's certificate chain and names. This is a callback for SSL_CTX_set_cert_verify_callback.
-    exports.verify = callback("int (*)(void *, void *)", 0, function(check)
-        local ssl = C.X509_STORE_CTX_get_ex_data(check, C.SSL_get_ex_data_X509_STORE_CTX_idx())
+    exports.verify = callback("int (*)(void *, void *)", 0, function(store_context)
+        local ssl = C.X509_STORE_CTX_get_ex_data(store_context, C.SSL_get_ex_data_X509_STORE_CTX_idx())
         local c = C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index)
-        local names, reason = watches[address_of(c.data)].names
-        if C.X509_verify_cert(check) ~= 1 then
-            reason = string_or_nil(C.X509_verify_cert_error_string(C.X509_STORE_CTX_get_error(check)))
-        elseif not has_name(C.X509_STORE_CTX_get0_cert(check), names) then
-            C.X509_STORE_CTX_set_error(check, NAME_MISMATCH)
+        local names = watches[address_of(c.data)].names
+        local reason
+        if C.X509_verify_cert(store_context) ~= 1 then
+            reason = string_or_nil(C.X509_verify_cert_error_string(C.X509_STORE_CTX_get_error(store_context)))
+        elseif not has_name(C.X509_STORE_CTX_get0_cert(store_context), names) then
+            C.X509_STORE_CTX_set_error(store_context, NAME_MISMATCH)
             reason = "it has none of the names " .. names
         else
             return 1
@@ -265,6 +280,8 @@ return function(interface, exports)
         "bool (*)(request *, double, const char *, void *, const char *, const char *)", false,
         function(r, ms, codes, context, server_name, names)
             local log, u = r.connection.log, r.upstream
+            -- Verify the memory layout: the log pointer must appear where we expect it. In the peer, that is one of two
+            -- words, depending on the nginx version.
             if u == nil or u.peer.rest[0] ~= log and u.peer.rest[1] ~= log
                 or r.connection.read.log ~= log then
                 return false
@@ -288,10 +305,11 @@ return function(interface, exports)
     -- Call this in the balancer phase. Returns false if our C declarations do not match the running nginx.
     exports.drop_errors = callback("bool (*)(request *)", false, function(r)
         local watch = watches[address_of(r)] or new_watch(r)
-        watch.errors = true
+        watch.drop_server_errors = true
         return intercept_statuses(r, watch)
     end)
 
+    -- Cancel the deadline of the current try.
     exports.lift_deadline = callback("void (*)(request *)", nil, function(r)
         local watch = watches[address_of(r)]
         if watch then

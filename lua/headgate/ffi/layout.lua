@@ -48,7 +48,7 @@ _M.fits = {
     h2c = false, overload = false, challenges = false,
 }
 
---- For connection_table.lua; valid if fits.overload is true.
+--- The measured sizes and offsets of nginx's connection table. They are valid if fits.overload is true.
 _M.table_shape = ffi.new("headgate_table_shape")
 
 -- The two offsets are in words. They are false until the checks have found them.
@@ -75,15 +75,18 @@ local function reads_proxy_header(c)
     return parsed.src.len == 9 and parsed.dst.len == 10 and parsed.src_port == 333 and parsed.dst_port == 4444
 end
 
+-- Check the request and connection structures, and find socket_offset.
 local function check_connection(r)
     local c = r.signature == SIGNATURE and r.connection
-    -- The pool of a request comes one field earlier in an nginx without the cache.
+    -- The fake connection must point back to the request, have no socket, and share the request's memory pool. In an nginx
+    -- without the cache, that pool comes one field earlier, where we declare `states`. `c == nil` tests for a NULL pointer.
     if not c or c == nil or c.data ~= r or c.fd ~= -1
         or c.pool == nil or c.pool ~= r.pool and c.pool ~= r.states then
         return false
     end
     for _, offset in ipairs({ WITHOUT_QUIC, WITH_QUIC }) do
         local socket = cast(SOCKET, cast(WORDS, c) + offset)
+        -- At the right offset, the connection has one request, and its serial number equals the copy in its log.
         if socket.requests == 1 and socket.number == c.log.connection and reads_proxy_header(c) then
             socket_offset = offset
             return true
@@ -92,12 +95,15 @@ local function check_connection(r)
     return false
 end
 
+-- Let nginx add two cleanup handlers, with 0 and 8 bytes of data, and check their fields and the link between them.
 local function check_cleanup(r)
     local first, second = C.ngx_http_cleanup_add(r, 0), C.ngx_http_cleanup_add(r, 8)
     return first ~= nil and first.handler == nil and first.data == nil
         and second ~= nil and second.handler == nil and second.data ~= nil and second.next == first
 end
 
+-- Check the event structure on three samples: the connection's read and write events, and the pending timer at the root
+-- of nginx's timer tree. Only the write event may have the write flag, and the timer must be set but not expired.
 local function events_fit(c)
     local node = C.ngx_event_timer_rbtree.root
     local timer = cast(EVENT, node - ffi.offsetof("headgate_event", "timer"))
@@ -113,10 +119,12 @@ local function peer_fits(r)
     if r.upstream ~= nil or C.ngx_http_upstream_create(r) ~= 0 or r.upstream == nil then
         return false
     end
+    -- `rest` holds the words after the declared fields. The log is the first or the second word, depending on the nginx version.
     local rest = r.upstream.peer.rest
     return rest[0] == r.connection.log or rest[1] == r.connection.log
 end
 
+-- Check the structures that are used for proxying. The fake request has contacted no backend, so it must have no `states`.
 local function check_upstream(r)
     return fits.connection and fits.cleanup and r.pool == r.connection.pool and r.states == nil
         and events_fit(r.connection) and peer_fits(r)
@@ -125,6 +133,7 @@ end
 --- Let nginx create a cache entry, fill it with marker values, and check that they appear in the header of the cache file.
 -- Nothing else uses this entry, so it is safe to write to it once the fields around the timestamps are verified.
 local function check_cache(r)
+    -- The cache also needs nginx's handlers of response headers, which find_handlers() locates.
     if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil
         or C.ngx_http_file_cache_new(r) ~= 0 or r.cache == nil then
         return false
@@ -132,6 +141,7 @@ local function check_cache(r)
     C.ngx_http_file_cache_create_key(r)
     for offset = 0, MAX_ENTRY_OFFSET do
         local entry, file = cast(ENTRY, r.cache + offset), ffi.new("uint64_t[512]")
+        -- At the right offset, we see both keys, and header_start is the size of a file header with an empty key line.
         if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
             and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
             local head = cast(HEAD, file)
@@ -141,6 +151,7 @@ local function check_cache(r)
                 or head.error_sec ~= 3 or head.date ~= 4 then
                 return false
             end
+            -- The timestamps fit. Accept the offset if the two text fields also reach the file header.
             entry.etag.data, entry.etag.len, entry.vary.data, entry.vary.len = "tag", 3, "name", 4
             entry_offset = write_header() and ffi.string(head.etag) == "tag"
                 and ffi.string(head.vary) == "name" and offset
@@ -156,6 +167,7 @@ end
 local function find_table(c)
     for _, padding in ipairs(LOG_PADDINGS) do
         local cycle = cast("headgate_cycle *", cast("char *", C.ngx_cycle) + padding)
+        -- The arrays of read events and write events run parallel to the table, so c must have the same index in both.
         local slot = c.read - cycle.read_events
         if slot > 0 and slot < cycle.connection_n and cycle.write_events + slot == c.write then
             _M.table_shape.cycle_shift = padding
@@ -166,6 +178,8 @@ local function find_table(c)
     return nil
 end
 
+-- Check the structures for HTTP/2 without TLS. Only old nginx versions need this, so we expect no QUIC and an unshifted cycle.
+-- Then let nginx create a pool and an empty buffer, and check their fields.
 local function check_h2c(r)
     local cycle = C.ngx_cycle
     if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection)
@@ -191,6 +205,7 @@ local function check_overload(r)
     end
     local c = r.connection
     local cycle, slot = find_table(c)
+    -- Overload protection stores a number in the log's field `account`, so that field must be unused. It also needs ngx_event_accept.
     if not cycle or c.log.account ~= 0 or C.ngx_event_accept == nil then
         return false
     end
@@ -255,12 +270,12 @@ function _M.check(request, version)
     local r, mismatches = cast(REQUEST, request), {}
     for _, group in ipairs(GROUPS) do
         if version < (group.before or math.huge) then
-            local ran, found = pcall(group.check, r) -- it fails where nginx lacks a symbol
-            fits[group.name] = ran and found == true
+            local ok, result = pcall(group.check, r) -- it fails where nginx lacks a symbol
+            fits[group.name] = ok and result == true
             if not fits[group.name] then
                 mismatches[group.name] = "this build of nginx has other structures than headgate "
                     .. "knows, so " .. group.without .. ": upgrade headgate, or install an nginx "
-                    .. "that it supports" .. (ran and "" or " (" .. tostring(found) .. ")")
+                    .. "that it supports" .. (ok and "" or " (" .. tostring(result) .. ")")
             end
         end
     end
