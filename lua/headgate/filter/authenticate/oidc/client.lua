@@ -3,8 +3,11 @@
 --
 -- Errors are returned as a "failure" table:
 --   why                a message for the operator
---   passing            true if the error is temporary, because the provider could not respond
+--   temporary          true if the provider could not respond, so a later attempt may succeed
 --   code, description  the provider's error (RFC 6749 section 5.2)
+--
+-- `conf` is a policy's OIDC configuration, and `r` is the request. `provider` holds the endpoints from the provider's discovery
+-- document, such as `token`, `jwks` and `revocation`.
 local forwarded_tokens = require "headgate.filter.authenticate.oidc.tokens"
 local identities = require "headgate.filter.authenticate.oidc.identity"
 local json = require "headgate.filter.authenticate.json"
@@ -12,7 +15,7 @@ local outage = require "headgate.filter.authenticate.oidc.outage"
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5
 -- How long a successful and a failed health probe of the provider are cached.
 local UP_SECONDS, DOWN_SECONDS = 2, 5
@@ -51,7 +54,7 @@ function _M.code(text)
 end
 
 local function contains(list, wanted)
-    for _, value in ipairs(list or NONE) do
+    for _, value in ipairs(list or EMPTY) do
         if value == wanted then
             return true
         end
@@ -81,11 +84,12 @@ end
 --- @treturn string the client authentication method to try first: BASIC or POST
 -- @treturn string|nil the fallback method, if the provider may accept it as well
 local function auth_methods(conf, provider)
-    local listed = provider.authMethods
-    if not conf.clientSecret or contains(listed, POST) and not contains(listed, BASIC) then
+    local supported = provider.authMethods -- nil if discovery does not list the methods
+    -- Use only POST if the client has no secret, or if the provider supports POST but not BASIC.
+    if not conf.clientSecret or contains(supported, POST) and not contains(supported, BASIC) then
         return POST
     end
-    return BASIC, (not listed or contains(listed, POST)) and POST or nil
+    return BASIC, (not supported or contains(supported, POST)) and POST or nil
 end
 
 --- Has the provider refused the client's credentials?
@@ -93,7 +97,7 @@ local function refuses_client(response)
     if not response or response.status == 200 then
         return false
     end
-    local code = (json.object(response.body or "") or NONE).error
+    local code = (json.object(response.body or "") or EMPTY).error
     return response.status == 401 or code == "invalid_client" or code == "unauthorized_client"
 end
 
@@ -123,14 +127,16 @@ function _M.new(deps)
     -- @treturn table|nil
     function self.reach(conf, r)
         local provider = providers.get(conf.provider, r)
+        -- The endpoints are missing until the daemon has fetched the discovery document.
         if not (provider and provider.authorizationURL) then
             return nil
         end
         local probed_key, down_key = "oidc probed " .. conf.provider, "oidc down " .. conf.provider
+        -- dict:add succeeds only after the last probe has expired. So one request probes, and all others use the stored result.
         if dict:add(probed_key, true, PROBE_TIMEOUT) then
             local response, err = providers.call(provider.jwks, r,
                 { method = "GET", timeout = PROBE_TIMEOUT })
-            local failure = outage.of_key_set(response, err)
+            local failure = outage.of_key_set(response, err) -- nil if the provider is up
             if failure and not dict:get(down_key) then
                 ngx.log(ngx.ERR, "policy ", conf.policy, ": ", failure.why)
             end
@@ -165,14 +171,15 @@ function _M.new(deps)
     -- @treturn[2] table a failure
     function self.redeem(conf, provider, r, fields)
         local response, err = call_as_client(conf, provider, r, provider.token, fields)
-        local failure = outage.of_token_endpoint(response, err)
+        local failure = outage.of_token_endpoint(response, err) -- nil if the provider is up, even if it rejects the request
         if failure then
             return nil, failure
         end
-        local tokens = json.object(response.body or "") or NONE
+        local tokens = json.object(response.body or "") or EMPTY
         if response.status == 200 and non_empty_string(tokens.access_token) then
             return tokens
         end
+        -- A 401 without an error code means that the client's credentials are wrong.
         local code = _M.code(tokens.error or response.status == 401 and "invalid_client")
         return nil, {
             code = code, description = tokens.error_description,
@@ -192,17 +199,25 @@ function _M.new(deps)
     -- `began` (the start time) and `nonce`
     -- @return the session; or nil and a failure
     function self.session(conf, provider, r, tokens, previous)
+        -- Verify the tokens, and collect the user's claims from them and from the userinfo endpoint.
         local user, failure = identity.read(conf, provider, r, tokens, previous)
         if not user then
             return nil, failure
         end
         local session = {
-            id = previous.id, began = previous.began, checked = math.floor(ngx.now()),
-            claims = user.claims, info = user.info, doubted = user.doubted,
-            token = non_empty_string(tokens.refresh_token) or previous.token, domain = previous.domain,
+            id = previous.id,
+            began = previous.began,
+            checked = math.floor(ngx.now()), -- when the provider last confirmed the user
+            claims = user.claims,
+            info = user.info, -- the names of the claims that did not come from the ID token
+            doubted = user.doubted, -- since when the userinfo endpoint has been rejecting the calls, or nil
+            token = non_empty_string(tokens.refresh_token) or previous.token,
+            domain = previous.domain, -- the cookie's domain, or nil if it is for one host
         }
         local seconds = seconds_until_check(conf, session, tokens)
+        -- user.retry means that the userinfo call has failed.
         self.schedule(session, user.retry and math.min(seconds, RETRY_SECONDS) or seconds)
+        -- Add the tokens that the policy forwards to the backend, and return the session.
         return forwarded_tokens.keep(conf, session, tokens, previous)
     end
 

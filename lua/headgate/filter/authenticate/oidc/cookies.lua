@@ -62,6 +62,7 @@ function _M.sent(spec, r)
 end
 
 local function split(name, value)
+    -- Leave room for the name, the "=", and two more characters: the count prefix, such as "3.", or the name's suffix, such as "-2".
     local size = math.min(MAX_PART, MAX_COOKIE - #name - #"=2.")
     if #value <= size then
         return { value }

@@ -6,8 +6,8 @@
 --   doubted  the time since which userinfo has been rejecting the calls, or nil
 --   retry    true if userinfo has failed and should be called again soon
 --
--- A session has the first three fields too. A `failure` is a table with `why`, a message, and `passing`, which is true for a temporary
--- error.
+-- A session has the first three fields too. A `failure` is a table with the message `why` and the flag `temporary`.
+-- `conf` is a policy's OIDC configuration, and `r` is the request. conf.failures is the store that rate-limits invalid tokens.
 local find_claim = require("headgate.pdk.claims").find
 local json = require "headgate.filter.authenticate.json"
 local outage = require "headgate.filter.authenticate.oidc.outage"
@@ -30,7 +30,7 @@ local OPTIONAL_IN_ACCESS_TOKEN = { sub = true }
 
 --- Report whether every claim that the policies use is present.
 local function has_required_claims(conf, claims, r)
-    for name in pairs(sessions.named(conf, r)) do
+    for name in pairs(sessions.named(conf, r)) do -- the keys are the claim names that the host's policies use
         if find_claim(claims, name) == nil then
             return false
         end
@@ -64,7 +64,7 @@ local function add_claims(user, claims, email)
     for name, value in pairs(claims) do
         if not TOKEN_METADATA[name] and find_claim(user.claims, name) == nil then
             user.claims[name] = value
-            user.info[name] = 1
+            user.info[name] = 1 -- 1 is shorter than true in the session cookie
             added = true
         end
     end
@@ -75,7 +75,7 @@ end
 -- ends. If the endpoint rejects the call, they are kept for USERINFO_GRACE_SECONDS.
 local function keep_earlier_claims(user, previous, failure)
     local rejected_since = previous.doubted
-    if not failure.passing then
+    if not failure.temporary then
         rejected_since = rejected_since or math.floor(ngx.now())
         if ngx.now() >= rejected_since + USERINFO_GRACE_SECONDS then
             return
@@ -104,12 +104,13 @@ function _M.new(providers)
         if not token_claims then
             return nil, {
                 why = "the ID token is refused: " .. why,
-                -- An unknown key may be temporary, because fetches of new keys are rate-limited.
-                passing = status ~= 401 or why == UNKNOWN_KEY,
+                -- Only a 401 says that the token itself is bad. Even then an unknown key may be temporary, because key fetches are
+                -- rate-limited.
+                temporary = status ~= 401 or why == UNKNOWN_KEY,
             }
         elseif expected.nonce and token_claims.nonce ~= expected.nonce then
             return nil, { why = "the ID token has the nonce of another login" }
-        elseif token_claims.azp and token_claims.azp ~= conf.clientID then
+        elseif token_claims.azp and token_claims.azp ~= conf.clientID then -- azp is the "authorized party"
             return nil, { why = "the ID token was issued to another client" }
         elseif type(token_claims.sub) ~= "string" or expected.claims and token_claims.sub ~= expected.claims.sub then
             return nil, { why = "the ID token names no user, or another one than before" }
@@ -128,6 +129,7 @@ function _M.new(providers)
     local function add_access_token_claims(conf, provider, r, token, user)
         local token_claims = providers.verify(provider, token, nil, r,
             { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN })
+        -- Ignore a token that is not a valid JWT, or that names another client or another user.
         if not token_claims or token_claims.azp and token_claims.azp ~= conf.clientID
             or token_claims.sub and token_claims.sub ~= user.claims.sub then
             return
@@ -154,6 +156,7 @@ function _M.new(providers)
         if response.status == 200 then
             claims = json.object(response.body)
             if not claims then
+                -- The body is not JSON, so verify it as a JWT, without any trailing whitespace.
                 claims, why = providers.verify(provider, response.body:match("^%S*"),
                     { conf.clientID }, r,
                     { failures = conf.failures, optional = OPTIONAL_IN_USERINFO })
@@ -168,16 +171,20 @@ function _M.new(providers)
         }
     end
 
-    --- @treturn table|nil a failure, if a login cannot go on without userinfo
+    --- Add the claims from the userinfo endpoint to a user.
+    -- @treturn table|nil a failure, if a login cannot go on without userinfo
     local function add_userinfo(conf, provider, r, token, user, previous)
         local claims, failure = read_userinfo(conf, provider, r, token, user.claims.sub)
         if claims then
             add_claims(user, claims, claims.email)
             return nil
         elseif previous.claims then
+            -- The call has failed for an existing session.
             keep_earlier_claims(user, previous, failure)
         elseif not has_required_claims(conf, user.claims, r) then
-            if failure.passing then
+            -- The call has failed for a new login that lacks needed claims. An outage fails the login. After a rejection, the user
+            -- logs in without these claims, and the call is retried soon.
+            if failure.temporary then
                 return failure
             end
             user.retry = true
@@ -193,7 +200,7 @@ function _M.new(providers)
     function self.read(conf, provider, r, tokens, previous)
         local user, failure = { info = {} }, nil
         if not previous.nonce and not tokens.id_token then -- a refresh response may omit the ID token
-            user.claims = split_claims(previous)
+            user.claims = split_claims(previous) -- keep the claims of the old ID token
         else
             user.claims, failure = read_id_token(conf, provider, r, tokens.id_token, previous)
         end

@@ -5,8 +5,8 @@
 --
 -- A "recheck" is the same flow with prompt=none. It confirms an existing session that has no refresh token.
 --
--- `conf` is a policy's OIDC configuration, and `r` is the request. A `failure` has a message (`why`), and optionally `passing` (the
--- error is temporary), an HTTP `status`, and the provider's error `code` and `description`.
+-- `conf` is a policy's OIDC configuration, and `r` is the request. A `failure` has a message (`why`), and optionally the flag
+-- `temporary`, an HTTP `status`, and the provider's error `code` and `description`.
 local base64url = require "headgate.filter.authenticate.base64url"
 local claims = require "headgate.pdk.claims"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -16,7 +16,7 @@ local page = require "headgate.filter.authenticate.oidc.page"
 local rate = require "headgate.pdk.rate"
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
-local unmapped = require("headgate.pdk.text").unmapped
+local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
 local _M = {}
 
@@ -54,9 +54,11 @@ end
 --- Return the path and query to go back to after the login. They are appended to the request's own origin, so they cannot redirect to
 -- another host.
 local function return_target(r)
+    -- Percent-encode every byte that is not visible ASCII.
     local target = (r.get("request_uri") or ""):gsub("[^!-~]", function(c)
         return ("%%%02X"):format(c:byte())
     end)
+    -- If the target is too long, drop its query. If it is still too long, return to "/".
     if #target > MAX_TARGET then
         target = target:match("^[^?]*")
     end
@@ -74,7 +76,8 @@ end
 
 --- The scopes that an attempt requests.
 local function scopes_of(conf, provider, attempt)
-    -- The daemon of release 0.3 pushes no scopes unless the policy lists them.
+    -- Prefer the attempt's fallback scopes, then the configured scopes. The default is for the daemon of release 0.3, which pushes no
+    -- scopes unless the policy lists them. provider.offline means that the provider supports offline_access.
     local scopes = attempt.fallback and (conf.fallbackScopes or {})[attempt.fallback] or conf.scopes
         or "openid email profile" .. (provider.offline and " offline_access" or "")
     if attempt.recheck then -- offline access may need consent, which prompt=none forbids
@@ -124,16 +127,21 @@ function _M.new(deps)
         if not origin then
             return r:answer(400, "bad-request")
         end
-        local provider = client.reach(conf, r)
+        local provider = client.reach(conf, r) -- nil if the provider is down
         if not provider then
             return r:answer(503, "auth-unavailable", RETRY_AFTER)
         end
         local attempt = {
             id = cookies.next_attempt_id(deps.dict, r),
-            browser = seal.random(16), nonce = seal.random(16),
-            verifier = seal.random(32), ends = ngx.time() + ATTEMPT_SECONDS, target = options.target,
-            recheck = options.session and options.session.id, fallback = options.fallback,
+            browser = seal.random(16), -- the value of the attempt's cookie
+            nonce = seal.random(16), -- must come back in the ID token
+            verifier = seal.random(32), -- the PKCE secret
+            ends = ngx.time() + ATTEMPT_SECONDS,
+            target = options.target,
+            recheck = options.session and options.session.id, -- the ID of the session to recheck
+            fallback = options.fallback,
         }
+        -- `parameters` are extra query parameters for the provider. conf.loginHint names the claim that identifies the user's account.
         local prompt, login_hint, parameters = nil, nil, conf.parameters
         if options.session then
             prompt = "none"
@@ -145,6 +153,7 @@ function _M.new(deps)
             { "response_type", "code" }, { "client_id", conf.clientID },
             { "redirect_uri", origin .. page.CALLBACK },
             { "scope", scopes_of(conf, provider, attempt) },
+            -- Encrypt the attempt. The second argument binds it to this policy and host.
             { "state", seal.close(conf.secret, sessions.bound(conf, r, "state"), attempt) },
             { "nonce", attempt.nonce }, { "code_challenge_method", "S256" },
             { "code_challenge", base64url.encode(crypto.digest("sha256", attempt.verifier)) },
@@ -171,15 +180,17 @@ function _M.new(deps)
     local function show_failure(conf, r, attempt, failure)
         local why, origin = failure.why, page.origin(r)
         if failure.code then
+            -- Append the advice, with its {placeholders} filled in.
             why = why .. "; " .. (ADVICE[failure.code] or DEFAULT_ADVICE):gsub("{(%l+)}", {
                 client = "the client " .. conf.clientID, callback = origin .. page.CALLBACK,
                 scopes = scopes_of(conf, deps.providers.get(conf.provider, r) or {}, attempt),
             })
         end
         deps.count_login(conf, "failed")
+        -- Only failures that the client has caused carry a status. All others are the operator's concern, and are logged as errors.
         ngx.log(failure.status and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a login has failed: ", why, quote_for_log(failure.description))
-        return page.show(r, failure.status or failure.passing and 503 or 502, FAILURE_TITLE,
+        return page.show(r, failure.status or failure.temporary and 503 or 502, FAILURE_TITLE,
             why:gsub("^%l", string.upper) .. ".", { "Try again", origin .. attempt.target })
     end
 
@@ -187,7 +198,7 @@ function _M.new(deps)
     -- @return the response of the token endpoint; or nil and a failure
     local function exchange_code(conf, provider, r, attempt, args)
         if not (provider and provider.token) then
-            return nil, { why = "the endpoints of the provider are not known yet", passing = true }
+            return nil, { why = "the endpoints of the provider are not known yet", temporary = true }
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
             return nil, { why = "the answer comes from another provider", status = 400 }
         elseif type(args.code) ~= "string" then
@@ -195,11 +206,12 @@ function _M.new(deps)
             return nil, {
                 why = "the provider answers " .. code, code = code,
                 description = args.error_description,
-                status = code == "access_denied" and 403 or nil, passing = OUTAGE_CODES[code],
+                status = code == "access_denied" and 403 or nil, temporary = OUTAGE_CODES[code],
             }
         end
+        -- Test the rate limit for this client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
         local rate_key = "oidc " .. conf.policy .. " " .. conf.id
-            .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
+            .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
@@ -230,6 +242,7 @@ function _M.new(deps)
                 "recheckDeadline (see provider: ", conf.providerName,
                 " in docs/reference/login-providers.md)")
         end
+        -- Warn about an unverified address only if some policy of the host uses the email claim.
         if claims.verified(session.claims) == false and not conf.trustEmail
             and sessions.named(conf, r).email then
             warn(conf, "email", "the provider says that a user's email address is not verified, ",
@@ -249,10 +262,10 @@ function _M.new(deps)
     -- the session ends, and a normal login starts.
     -- @tparam table|nil session nil if it has ended in the meantime
     local function recheck_failed(conf, r, attempt, session, failure)
-        ngx.log(failure.passing and ngx.WARN or ngx.INFO, "policy ", conf.policy,
+        ngx.log(failure.temporary and ngx.WARN or ngx.INFO, "policy ", conf.policy,
             ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
-        if session and failure.passing then
-            session.asked = nil
+        if session and failure.temporary then
+            session.asked = nil -- no recheck is in progress any more
             if update_cookie(conf, r, client.schedule(session, POSTPONE_SECONDS)) then
                 return page.redirect(r, page.origin(r) .. attempt.target)
             end
@@ -274,6 +287,7 @@ function _M.new(deps)
     -- Create the session for a verified callback, and redirect the browser to the page that it first requested.
     local function complete_attempt(conf, r, attempt, args)
         local rechecked = rechecked_session(conf, r, attempt)
+        -- If the provider has refused the scopes, start again with the next set of scopes.
         local fallback = next_fallback(conf, attempt, args)
         if fallback then
             return redirect_to_provider(conf, r,
@@ -284,6 +298,7 @@ function _M.new(deps)
         local session
         if tokens then
             local previous = rechecked or { id = seal.random(12), began = ngx.time() }
+            -- The last argument is `previous` plus the expected nonce. The metatable adds the nonce without changing `previous`.
             session, failure = client.session(conf, provider, r, tokens,
                 setmetatable({ nonce = attempt.nonce }, { __index = previous }))
         end
@@ -293,6 +308,7 @@ function _M.new(deps)
             return show_failure(conf, r, attempt, failure)
         end
         warn_about_setup(conf, r, session)
+        -- Encrypt the session for its cookie. This fails if the result is too large.
         local value, length = sessions.seal_new(conf, r, session)
         if not value then
             return show_failure(conf, r, attempt, { why = ("the session takes %d bytes, and the limit is "
@@ -303,6 +319,7 @@ function _M.new(deps)
             count_success(conf, session)
         end
         sessions.send(conf, r, session, value)
+        -- A standard OIDC logout needs the ID token as id_token_hint, so store it in a cookie. conf.logout is a non-standard logout.
         if provider.endSessionURL and not conf.logout then
             sessions.send_hint(conf, r, session, value, tokens.id_token)
         end
@@ -316,7 +333,7 @@ function _M.new(deps)
             same_browser = same_browser or crypto.equal(value, attempt.browser)
         end
         if same_browser and ngx.time() < attempt.ends then
-            cookies.set(cookie, r, "", 0)
+            cookies.set(cookie, r, "", 0) -- delete the attempt's cookie
             return complete_attempt(conf, r, attempt, args)
         elseif sessions.read(conf, r) then -- the Back button, or a tab that was left open
             return page.redirect(r, page.origin(r) .. attempt.target)

@@ -35,6 +35,8 @@ end
 --- Report whether the user really asked to log out. A cross-site request, an image or a prefetch must not end a session.
 local function is_user_initiated(r)
     local site = r.get("http_sec_fetch_site")
+    -- Accept a request from this site or from the address bar ("none") that is no prefetch (Sec-Purpose). It must be a POST, or a GET
+    -- for anything but an image.
     return (not site or site == "same-origin" or site == "none") and not r.get("http_sec_purpose")
         and (r.get("request_method") == "POST" or r.get("request_method") == "GET"
             and (r.get("http_sec_fetch_dest") or "document") ~= "image")
@@ -46,6 +48,8 @@ end
 local function provider_logout_url(conf, provider, r, id_token)
     local custom = conf.logout -- set for providers with a non-standard logout
     if custom and custom.returnParameter then
+        -- returnParameter is the query parameter for the URL to come back to. If the provider requires that URL (needsReturn), it
+        -- defaults to the root of this host.
         local origin = custom.needsReturn and page.origin(r)
         return clients.url(custom.url, {
             { "client_id", conf.clientID },
@@ -90,6 +94,7 @@ function _M.new(deps)
             conf.logouts:set(key, true, conf.lifetime)
             deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if deps.group then
+                -- Send the entry to the other hosts. "LOGIN" is the message type, and the value is the namespace whose quota it uses.
                 deps.group:copy("LOGIN", key, conf.logouts.namespace, conf.lifetime)
             end
         end
@@ -99,6 +104,7 @@ function _M.new(deps)
     -- @treturn string|false|nil the URL to redirect to; false if the provider is down; nil if there is no redirect
     local function log_out(conf, r)
         local session = sessions.read(conf, r)
+        -- The provider's logout needs the ID token, which is stored in a second cookie, the "hint".
         local id_token = sessions.read_hint(conf, r, session)
         if not session and not id_token then
             return nil
@@ -109,7 +115,7 @@ function _M.new(deps)
             return false -- keep the "hint" cookie with the ID token, so the user can retry
         end
         sessions.delete(conf, r, "hint")
-        if session and session.token then
+        if session and session.token then -- session.token is the refresh token
             deps.client.revoke(conf, provider, r, session.token)
         end
         return provider_logout_url(conf, provider, r, id_token)
@@ -122,6 +128,7 @@ function _M.new(deps)
             return page.show(r, 403, "Log out?", "You are still logged in.",
                 { "Log out", page.LOGOUT })
         end
+        -- Log out from every configuration. The browser can follow only one redirect, so use the first URL.
         local url, provider_down
         for _, conf in ipairs(confs) do
             local next_url = log_out(conf, r)

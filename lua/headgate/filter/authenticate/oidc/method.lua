@@ -2,6 +2,9 @@
 -- provider. `conf` is a policy's OIDC configuration, and `r` is the request.
 --
 -- A session is confirmed periodically: with its refresh token, or else by a "recheck", a silent redirect to the provider.
+-- session.late is the deadline for the next confirmation, and session.began is the time of the login.
+--
+-- Each worker caches decrypted sessions. r.stamp is the version of the proxy's configuration; a new version invalidates the cache.
 -- docs/design/0033-login.md explains the design, and docs/internals/pdk.md describes the hooks.
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -29,9 +32,10 @@ local OVERDUE_CACHE_TTL = 1
 -- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
 local KEY_LENGTH = 16
 
+-- Add the derived fields to a configuration. entry.policy is the policy's name, and conf.key is the encryption key of the cookies.
 local function prepare_conf(pdk, conf, entry)
-    conf.failures = pdk.store("rates", entry.policy)
-    conf.logouts = pdk.store("logouts", entry.policy)
+    conf.failures = pdk.store("rates", entry.policy) -- shared counters that rate-limit failed logins
+    conf.logouts = pdk.store("logouts", entry.policy) -- the shared list of sessions that were logged out
     conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
     conf.scope = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
@@ -70,15 +74,16 @@ local function refuse()
     return 401, 'Cookie realm="login"'
 end
 
+-- Create the method's hooks. `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
     local deps = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
         now = pdk.now, group = pdk.group,
         defer = pdk.defer,
-        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
+        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- a short name of this proxy, the same in all its workers
     }
     function deps.count_login(conf, result)
-        pdk.counter("logins_total", conf.policy, result)()
+        pdk.counter("logins_total", conf.policy, result)() -- pdk.counter returns a function that increments the metric
     end
     function deps.count_missing_refresh_token(conf)
         pdk.counter("missing_refresh_tokens_total", conf.policy)()
@@ -98,16 +103,19 @@ function _M.new(pdk)
         if not session or logout.ended(conf, session) then
             return nil
         end
+        -- A session without a refresh token may need a recheck, or be refused because its recheck is overdue.
         local verdict = recheck.decide(deps.client, conf, r, session)
         if verdict == recheck.REDIRECT then
             return login.recheck(conf, r, session)
         elseif verdict == recheck.REFUSE then
             return nil
         end
+        -- A session with a refresh token is renewed when it is due. `current` becomes nil if the provider has ended it.
         local current, old_deadline = session, session.late
         if ngx.now() >= refresh.due(session) then
             current = refresh.renew(conf, r, session)
         end
+        -- Prepare the tokens that are forwarded to the backend. If the session lacks one of them, the user must log in again.
         if not current or not tokens.offer(conf, current) then
             return nil
         elseif current.late ~= old_deadline then
@@ -116,13 +124,14 @@ function _M.new(pdk)
         end
         local header, claims = tostring(r.sent_cookies), claims_of(conf, current)
         local now = ngx.now()
+        -- The cache entry must expire before the session ends or needs its next refresh.
         local seconds = min(CACHE_TTL, session.began + conf.lifetime - now,
             refresh.due(session) > now and refresh.due(session) - now or OVERDUE_CACHE_TTL)
         cache:set(key, r.stamp, {
-            header = header, rest = cookies.without_sessions(header), claims = claims,
+            header = header, other_cookies = cookies.without_sessions(header), claims = claims,
             scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
             recheck_due = recheck.is_due(session),
-        }, max(0, seconds), 2 * #header)
+        }, max(0, seconds), 2 * #header) -- the last argument estimates the entry's size in bytes
         return claims
     end
 
@@ -134,6 +143,7 @@ function _M.new(pdk)
             and not (cached.recheck_due and recheck.is_page_load(r))
     end
 
+    -- Return the same results as open_session, but try the cache first. withhold_sessions has already run for this request.
     local function identify(conf, r)
         if r == last_request and cache_entry_applies(last_cached, conf, r) then
             return last_cached.claims
@@ -157,7 +167,7 @@ function _M.new(pdk)
         local key = header and cache_key(conf, header)
         local cached = key and cache:get(key, r.stamp)
         if cached and header == cached.header then
-            ngx.req.set_header("Cookie", cached.rest)
+            ngx.req.set_header("Cookie", cached.other_cookies)
             r.sent_cookies = header
             last_request = r
             last_cached = cached
@@ -170,9 +180,11 @@ function _M.new(pdk)
     local function build(conf, route, entry)
         prepare_conf(pdk, conf, entry)
         tokens.declare(conf, route)
-        route.withhold_sessions = function(r) withhold_sessions(conf, r) end -- for route/entry.lua
+        -- The router calls this function before any filter runs.
+        route.withhold_sessions = function(r) withhold_sessions(conf, r) end
     end
 
+    -- Redirect a browser without a session to the provider, but only if it is loading a page.
     local function sign_in(conf, r)
         return page.is_navigation(r) and login.begin(conf, r)
     end
@@ -182,9 +194,12 @@ function _M.new(pdk)
     local function serve(route_confs, r)
         local confs, seen = {}, {}
         for _, conf in ipairs(route_confs) do
-            confs[#confs + 1], seen[conf.scope] = not seen[conf.scope] and conf or nil, true
+            if not seen[conf.scope] then
+                seen[conf.scope] = true
+                confs[#confs + 1] = conf
+            end
         end
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "
                 .. "redirect URI at its provider"):format(confs[1].policy, page.origin(r) or "",
                 page.CALLBACK))
@@ -196,7 +211,7 @@ function _M.new(pdk)
     end
 
     return {
-        remembers = true,
+        remembers = true, -- identify returns the same claims table for many requests
         build = build, early = is_early, identify = identify, sign_in = sign_in, refuse = refuse,
         serve = serve, forbidden = forbidden, explain = explain,
     }

@@ -3,7 +3,7 @@
 -- maintenance page.
 --
 -- Each exported function takes the response and the error of an HTTP call. It returns nil if the provider is up. For an outage it
--- returns { passing = true, why = message }, where `passing` means temporary.
+-- returns { temporary = true, why = message }.
 local json = require "headgate.filter.authenticate.json"
 
 local _M = {}
@@ -15,7 +15,7 @@ local function outage_failure(endpoint, response, err)
             or "status " .. response.status
     end
     return {
-        passing = true, why = ("the %s of the provider is unavailable: %s"):format(endpoint, cause),
+        temporary = true, why = ("the %s of the provider is unavailable: %s"):format(endpoint, cause),
     }
 end
 
@@ -32,6 +32,7 @@ end
 function _M.of_token_endpoint(response, err)
     local status = response and response.status
     local body = response and json.object(response.body or "")
+    -- The provider is up if it sends a rejection, or a 200 with a JSON object.
     if status == 400 or status == 401 or status == 200 and body
         or status == 403 and body and type(body.error) == "string" then
         return nil

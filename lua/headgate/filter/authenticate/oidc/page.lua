@@ -43,11 +43,13 @@ function _M.is_navigation(r)
     elseif r.get("http_sec_fetch_mode") then
         return not _M.is_subresource(r)
     end
+    -- Without Sec-Fetch-Mode, guess from other headers. Script libraries mark their requests with X-Requested-With.
     return accepts_html(r) and not r.get("http_x_requested_with")
 end
 
 --- Send an uncacheable redirect. If a browser cached the redirect to the provider, it would follow it again after the login.
 function _M.redirect(r, url)
+    -- Set the header after all other filters have run, so that none of them can overwrite it.
     r:after_filters(function() r.response.set("Cache-Control", "no-store") end)
     return r:redirect(url, 303)
 end
@@ -59,6 +61,7 @@ function _M.show(r, status, title, text, link)
     r.response.set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
     r.response.set("Referrer-Policy", "no-referrer") -- the URL may contain an authorization code
     local anchor = link and ('<p><a href="%s">%s</a></p>'):format(escape(link[2]), link[1]) or ""
+    -- auth_reason maps the status to a failure reason for the logs.
     return r:respond(status, auth_reason(status), PAGE:format(title, title, escape(text), anchor),
         "text/html; charset=utf-8")
 end

@@ -20,6 +20,7 @@ local RETURN_SECONDS = 60
 -- provider's cookies, so the check would end a good session. A prefetch may never be completed.
 function _M.is_page_load(r)
     local destination = r.get("http_sec_fetch_dest")
+    -- A page load that a service worker forwards may have the destination "empty". Sec-Purpose marks a prefetch.
     return (not destination or destination == "document" or destination == "empty")
         and page.is_navigation(r) and not r.get("http_sec_purpose")
 end
@@ -29,6 +30,8 @@ function _M.is_due(session)
     return not session.token and session.late ~= nil and ngx.now() >= session.late
 end
 
+-- Report whether a session must be refused until a recheck confirms it. That is the case if a recheck never returned, or if the last
+-- confirmation is older than the policy's optional recheckDeadline (in seconds).
 local function is_suspended(conf, session)
     if session.token then
         return false
@@ -40,7 +43,7 @@ local function is_suspended(conf, session)
 end
 
 --- Decide how to handle a request that has a session. This function yields. While the provider is down, all requests pass.
--- @tparam table client the OAuth client; client.reach returns nil if the provider is down
+-- @tparam table client the OAuth client, which can tell whether the provider is reachable
 -- @return PASS, REDIRECT or REFUSE
 function _M.decide(client, conf, r, session)
     local verdict = _M.PASS

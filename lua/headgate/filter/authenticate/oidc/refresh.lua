@@ -3,6 +3,8 @@
 -- A provider that rotates refresh tokens ends the login if a token is used twice, but a browser sends many parallel requests with the
 -- same cookie. So only one request calls the provider. The other requests read its result from a shared dict, and the other gateway
 -- hosts receive a copy.
+--
+-- `conf` is a policy's OIDC configuration, and `r` is the request. To "seal" a value means to encrypt and authenticate it.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -48,15 +50,18 @@ function _M.new(deps)
             renewed, failure = client.session(conf, provider, r, tokens, session)
         end
         if renewed then
+            -- End the session if it no longer fits into its cookie, in which case sealing returns nil.
             return sessions.seal(conf, r, renewed) and renewed or ENDED
         end
+        -- invalid_grant is routine: the refresh token has expired or was revoked.
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a session is not refreshed: ", failure.why)
-        if tokens and failure.passing and type(tokens.refresh_token) == "string" then
+        -- The provider has issued new tokens, but they cannot be verified right now. Keep the old claims, and try again soon.
+        if tokens and failure.temporary and type(tokens.refresh_token) == "string" then
             session.token = tokens.refresh_token -- the old token is no longer valid
             return client.schedule(session, RETRY_SECONDS)
         end
-        return failure.passing and POSTPONED or ENDED
+        return failure.temporary and POSTPONED or ENDED
     end
 
     --- Refresh a session, or use the result of another request that has started first.
@@ -64,8 +69,10 @@ function _M.new(deps)
     local function next_version(conf, r, session)
         -- The result can only be decrypted with the old refresh token, so the dict exposes no credentials.
         local associated_data = sessions.bound(conf, r, "after " .. session.token, session.domain)
+        -- session.late changes with each refresh, so it identifies the version.
         local key = "oidc next " .. session.id .. " " .. session.late
         local stored = dict:get(key)
+        -- If nobody has started this refresh and the provider is up, take the lock and refresh. dict:add succeeds for only one request.
         local provider = not stored and client.reach(conf, r)
         if provider and dict:add(key, BUSY, LOCK_SECONDS) then
             local unlock = deps.defer(function()
@@ -78,10 +85,11 @@ function _M.new(deps)
             dict:set(key, sealed or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
             unlock()
             if sealed and deps.group then
-                deps.group:copy("LOGIN", key, sealed, RESULT_SECONDS)
+                deps.group:copy("LOGIN", key, sealed, RESULT_SECONDS) -- "LOGIN" is the message type
             end
             return result
         end
+        -- Otherwise use the result of the request that holds the lock.
         stored = dict:get(key)
         while stored == BUSY do
             if ngx.now() < session.late then
@@ -93,13 +101,14 @@ function _M.new(deps)
         if type(stored) == "string" then
             return seal.open(conf.secret, associated_data, stored) or ENDED
         end
-        return stored or POSTPONED
+        return stored or POSTPONED -- nothing is stored if the provider is down
     end
 
     --- Refresh a session that is due, and send the new cookie to the browser. This function yields.
     -- @treturn table|nil the refreshed session; the old session while the provider is down; nil if the provider has ended it
     function self.renew(conf, r, session)
         local changed = false
+        -- The next version may itself be due, so continue until one is current.
         for _ = 1, MAX_STEPS do
             local result = next_version(conf, r, session)
             if result == ENDED then

@@ -26,6 +26,7 @@ local GET_TAG, SET_TAG = 0x10, 0x11 -- OpenSSL's commands for EVP_CIPHER_CTX_ctr
 local DECRYPT, ENCRYPT = 0, 1
 local MAX_SEALED = 16384
 
+-- Reusable buffers for OpenSSL: the number of bytes written, which is ignored, and the authentication tag.
 local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG_BYTES)
 local context -- one for each worker, which is safe because no function here yields
 
@@ -53,6 +54,7 @@ local function run_cipher(direction, key, nonce, aad, text)
         context = new_context
     end
     local out = new_array("char[?]", #text)
+    -- Set the key and nonce, feed in the additional data (marked by a nil output), and then process the text.
     assert_openssl(#key == KEY_BYTES and C.EVP_CipherInit_ex(context, nil, nil, key, nonce, direction) == 1
         and C.EVP_CipherUpdate(context, nil, written, aad, #aad) == 1
         and C.EVP_CipherUpdate(context, out, written, text, #text) == 1)
@@ -84,6 +86,7 @@ function _M.open(key, aad, sealed)
     end
     local text = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1)
     local out = run_cipher(DECRYPT, key, bytes:sub(1, NONCE_BYTES), aad, text)
+    -- Give OpenSSL the received tag. EVP_CipherFinal_ex then fails unless the tag is authentic.
     ffi.copy(tag, bytes:sub(-TAG_BYTES), TAG_BYTES)
     assert_openssl(C.EVP_CIPHER_CTX_ctrl(context, SET_TAG, TAG_BYTES, tag) == 1)
     if C.EVP_CipherFinal_ex(context, out, written) ~= 1 then
