@@ -13,7 +13,7 @@ local mt = { __index = _M }
 -- How many random keys are tried to find one whose peer is available.
 local MAX_KEY_ATTEMPTS = 20
 local UINT32_RANGE = 4294967296
-local NONE = {}
+local NO_PEERS = {}
 
 --- Create the affinity of an upstream.
 -- @tparam table options
@@ -25,14 +25,16 @@ local NONE = {}
 --   key              the request's hash key for the fallback in hashed.lua, or nil
 --   random           math.random
 --   crc32            the hash function
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     local previous = options.previous
     return setmetatable({
         kind = options.kind, jar = options.jar, key = options.key, random = options.random,
         change = options.cookie.changeOnFailure,
         ring = ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
-        crc32 = options.crc32, serving = #options.ready > 0 and options.ready or options.draining,
+        crc32 = options.crc32,
+        -- The inputs of ketama_ring(): its peers, and an earlier ring whose points it may reuse.
+        serving = #options.ready > 0 and options.ready or options.draining,
         ketama_before = previous and (previous.ketama or previous.ketama_before),
     }, mt)
 end
@@ -41,13 +43,14 @@ end
 -- It has twenty times as many points as the normal ring, so it is only built on first use.
 local function ketama_ring(self)
     if not self.ketama then
-        self.ketama = ring.new(self.serving, NONE, self.ketama_before, self.crc32, true)
+        self.ketama = ring.new(self.serving, NO_PEERS, self.ketama_before, self.crc32, true)
         self.ketama_before = nil
     end
     return self.ketama
 end
 
---- Report whether the peer of a session has failed. A peer that is merely at its concurrency limit has not failed.
+--- Report whether the peer to which a key hashes (its "owner") has failed. resumable() is false if the peer is ejected, down or `full`,
+-- or has already failed this request. But `full` only means that the peer is at its concurrency limit, which is no failure.
 local function owner_has_failed(session_ring, key, ctx)
     local owner = session_ring:owner(key)
     return not resumable(owner, ctx.tried) and not owner.full
@@ -55,6 +58,7 @@ end
 
 -- Find a random key that hashes to an available peer, set it as the cookie, and return that peer. Returns nil if no key is found.
 local function new_session(self, ctx)
+    -- jar.compatible is true if new cookies must also work with ingress-nginx.
     local random, session_ring = self.random, self.jar.compatible and ketama_ring(self) or self.ring
     for _ = 1, MAX_KEY_ATTEMPTS do
         local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE)
@@ -66,18 +70,19 @@ local function new_session(self, ctx)
     end
 end
 
---- Pick the peer of the request's session, or start a new session. `pick` is the fallback to the load-balancing algorithm.
-function _M:pick(upstream, ctx, pick)
+--- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
+function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- do not pick blocked peers
-    local key, compatible = self.jar:read()
-    local session_ring = compatible and ketama_ring(self) or self.ring
+    local key, is_ingress_nginx_format = self.jar:read()
+    local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
     if key and not (self.change and owner_has_failed(session_ring, key, ctx)) then
-        peer = session_ring:keep(key, ctx)
+        peer = session_ring:keep(key, ctx) -- the key's owner, or a substitute while the owner is unavailable
     else
         peer = new_session(self, ctx)
     end
-    return peer or hashed.pick(self, upstream, ctx, pick)
+    -- If the ring has no available peer, let the load-balancing algorithm pick one, without a session.
+    return peer or hashed.pick(self, upstream, ctx, pick_by_algorithm)
 end
 
 return _M

@@ -7,7 +7,7 @@ local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
-local unmapped = require("headgate.http.text").unmapped
+local unmap_ipv4 = require("headgate.http.text").unmapped -- turns ::ffff:10.0.0.1 into 10.0.0.1, in binary form
 
 local floor, format, max = math.floor, string.format, math.max
 
@@ -31,11 +31,12 @@ local REFRESHES_PER_TIMEOUT = 16
 --   dict             the shared dict for the bindings. It may evict entries.
 --   group            optional; replicates bindings to the other hosts; see group/sender.lua
 --   ring             optional; assigns new clients instead of the hash ring of all peers
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     local previous = options.previous
     local self = {
         kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict, peers = {},
+        -- A binding's key is this prefix followed by the client IP, so each upstream has its own bindings.
         group = options.group, prefix = format("%08x", options.crc32(options.id)),
         refresh = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
         ring = options.ring or ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
@@ -56,7 +57,8 @@ function _M.bind(dict, key, address, seconds, now)
     dict:set(key, address, seconds + CLOCK_JUMP, floor(now))
 end
 
-local function bind(self, key, peer, now)
+-- Store a binding, and send it to the other edge hosts.
+local function bind_and_replicate(self, key, peer, now)
     _M.bind(self.dict, key, peer.address, self.ttl, now)
     if self.group then
         self.group:copy("BINDING", key, peer.address, self.ttl)
@@ -72,25 +74,27 @@ local function find_binding(self, key, now)
 end
 
 --- Pick the client's peer. While that peer is unavailable, another peer serves the client, but the binding stays.
-function _M:pick(upstream, ctx, pick)
+function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- do not pick blocked peers
-    local address, now = unmapped(self.get("binary_remote_addr") or ""), floor(self.now())
-    local key = self.prefix .. address
+    local client_ip, now = unmap_ipv4(self.get("binary_remote_addr") or ""), floor(self.now())
+    local key = self.prefix .. client_ip
     local bound_peer, written_at = find_binding(self, key, now)
     if bound_peer then
         if now - written_at >= self.refresh then
-            bind(self, key, bound_peer, now)
+            bind_and_replicate(self, key, bound_peer, now)
         end
+        -- Use the bound peer unless it is ejected, down or at its concurrency limit, or has already failed this request.
         if resumable(bound_peer, ctx.tried) then
             return bound_peer
         end
     end
-    local peer = self.ring:settle(address, ctx)
+    -- The client is new, or its peer is unavailable. Hash the client IP, and use the load-balancing algorithm as the last resort.
+    local peer = self.ring:settle(client_ip, ctx)
     if not peer then
-        return hashed.pick(self, upstream, ctx, pick)
+        return hashed.pick(self, upstream, ctx, pick_by_algorithm)
     end
     if not bound_peer then
-        bind(self, key, peer, now)
+        bind_and_replicate(self, key, peer, now)
     end
     return peer
 end

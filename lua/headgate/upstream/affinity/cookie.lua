@@ -1,9 +1,4 @@
---- Reads the cookie of a sticky session from requests, and writes its Set-Cookie header (RFC 6265 section 4.1).
--- A value that a client has sent is only compared and hashed, and never sent back. A value has one of three formats:
---
---   <key>                         headgate's format
---   ~<mark><key>                  the same for a canary. The 8-character mark identifies the canary's upstream.
---   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
+--- With this as its second argument, get() may return a "span": a view of nginx's bytes that has the methods of a string.
 local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
@@ -15,12 +10,17 @@ local mt = { __index = _M }
 local DEFAULT_NAME = "INGRESSCOOKIE"
 -- headgate's values have 16 bytes, and ingress-nginx's about 60.
 local MAX_VALUE_BYTES = 128
+-- The position of the mark's last character: "~" and 8 more.
 local MARK_END = 9
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
 --- Create the cookie handler of an upstream. Other modules store it in the field `jar`.
--- @tparam table cookie the pushed settings: name, path, domain, expires, maxAge (seconds), sameSite,
---   conditionalNone, secure, mark, port
+-- @tparam table cookie the pushed settings
+--   name, path, domain, sameSite, secure  the cookie's name and attributes
+--   expires, maxAge  its lifetime in seconds, for the attributes of these names
+--   conditionalNone  true leaves out SameSite=None for browsers that mishandle it
+--   mark             only set for a canary
+--   port             the backend's port as the Ingress writes it, if that differs from the port in the upstream's ID
 -- @tparam table deps
 --   get         reads an nginx variable; see variable.lua
 --   ngx         the ngx API (var, time, http_time and md5)
@@ -53,9 +53,9 @@ end
 --- Report whether a cookie value is in ingress-nginx's format and belongs to this upstream.
 -- @tparam table upstream built by balancer.builder(), with or without a sticky cookie
 function _M.is_for(upstream, value)
-    local self = upstream.affinity and upstream.affinity.jar
-    local separator = self and value:find("|", 1, true)
-    return separator and value:sub(separator) == ingress_nginx_suffix(self)
+    local jar = upstream.affinity and upstream.affinity.jar
+    local separator = jar and value:find("|", 1, true)
+    return separator and value:sub(separator) == ingress_nginx_suffix(jar)
 end
 
 --- Return the canary mark of a cookie value, or nil. A canary needs the mark because it shares the cookie with its main upstream.
@@ -73,6 +73,7 @@ function _M:read()
         if separator then
             return value:sub(1, separator - 1), true
         end
+        -- A canary accepts only values with its own mark. The main upstream accepts only values without a mark.
         if _M.mark_of(value) == mark then
             return mark and value:sub(MARK_END + 1) or value
         end
@@ -111,6 +112,7 @@ end
 
 --- Return the cookie's Path. An invalid path becomes "/", because ";" or a control character would end the attribute.
 local function cookie_path(self)
+    -- Without a configured path, use the one that the router has stored for the request's route.
     local path = self.cookie.path or self.get("headgate_cookie_path")
     if not path or sub(path, 1, 1) ~= "/" or find(path, "[%c;\127-\255]") then
         return "/"
@@ -122,6 +124,7 @@ local function is_secure(self)
     if self.cookie.secure ~= nil then
         return self.cookie.secure
     end
+    -- $headgate_scheme is the client's original scheme, which a trusted proxy in front may have reported.
     return (self.get("headgate_scheme") or self.get("scheme")) == "https"
 end
 
@@ -149,12 +152,13 @@ function _M:send(value)
     end
     add("; Path=", cookie_path(self))
     add(is_secure(self) and "; Secure" or "", "; HttpOnly")
+    -- Leave out SameSite=None for a browser that mishandles it, if the settings ask for that.
     local same_site = cookie.sameSite
     if same_site and not (same_site == "None" and cookie.conditionalNone
         and mishandles_same_site_none(self.get("http_user_agent", without_copy))) then
         add("; SameSite=", same_site)
     end
-    ngx.var.headgate_cookie = concat(parts, "", 1, n)
+    ngx.var.headgate_cookie = concat(parts, "", 1, n) -- nginx.conf sends this variable as Set-Cookie
 end
 
 return _M

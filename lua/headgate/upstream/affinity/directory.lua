@@ -24,13 +24,14 @@ end
 --- Return the peers by name, and update self.names, which holds the names by address. Only new addresses are hashed.
 -- @tparam table peer_lists has the lists ready and draining
 function _M:peers(peer_lists)
+    -- Every change of the upstream creates new lists, so comparing their identity is enough.
     if self.ready ~= peer_lists.ready or self.draining ~= peer_lists.draining then
-        local known = self.names
+        local previous_names = self.names
         self.ready, self.draining, self.names, self.by_name = peer_lists.ready, peer_lists.draining, {}, {}
         self.by_half = nil
         for _, list in ipairs({ peer_lists.ready, peer_lists.draining }) do
             for _, peer in ipairs(list) do
-                local name = known[peer.address] or self.name_of(peer.address)
+                local name = previous_names[peer.address] or self.name_of(peer.address)
                 self.names[peer.address], self.by_name[name] = name, peer
             end
         end
@@ -51,7 +52,7 @@ local function index_halves(self)
     for _, peer in pairs(self.by_name) do
         local name = self:name(peer)
         by_half[sub(name, 1, HALF)] = peer
-        if not peer.cluster then
+        if not peer.cluster then -- peer.cluster is only set if the upstream has several clusters
             by_half[sub(name, HALF + 1)] = peer
         end
     end
@@ -67,6 +68,7 @@ function _M:find(peer_lists, name)
     if peer or #name ~= NAME_LENGTH then
         return peer
     end
+    -- No peer has exactly this name. Either the name was made for a NodePort, or its pod is now behind a NodePort.
     self.by_half = self.by_half or index_halves(self)
     return self.by_half[name:sub(1, HALF)] or self.by_half[name:sub(HALF + 1)]
 end

@@ -37,24 +37,27 @@ function _M.new(parts, get, always)
     return setmetatable(self, mt)
 end
 
-local key = buffer.new()
+-- A scratch buffer that all requests share.
+local key_buffer = buffer.new()
 
 --- Build the key of the current request.
 -- @return a string, or a span (a view of bytes, see ffi/span.lua) that is valid until the next call;
 --   nil if all variables are empty and `always` is not set
 function _M:read()
-    local get, variables, found = self.get, self.variables, self.always
+    local get, variables, has_key = self.get, self.variables, self.always
+    -- A key that consists of one variable needs no concatenation.
     if self.count == 1 and variables[1] then
         local value = get(variables[1], span.of)
-        return value and #value > 0 and value or found and "" or nil
+        return value and #value > 0 and value or has_key and "" or nil
     end
-    key:reset()
+    key_buffer:reset()
     for i = 1, self.count do
+        -- Each part is either a variable or a literal. For a literal, `value` is nil.
         local value = variables[i] and (get(variables[i], span.of) or "")
-        found = found or value and #value > 0
-        span.put(key, value or self.literals[i])
+        has_key = has_key or value and #value > 0
+        span.put(key_buffer, value or self.literals[i])
     end
-    return found and span.from(key) or nil
+    return has_key and span.from(key_buffer) or nil
 end
 
 return _M

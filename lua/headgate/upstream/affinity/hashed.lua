@@ -5,17 +5,18 @@ local mt = { __index = _M }
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind  this module
+--   kind  this module, by which affinity.lua recognizes an affinity of the same kind
 --   key   builds a request's key (hash_key.lua), or nil
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     return setmetatable({ kind = options.kind, key = options.key }, mt)
 end
 
---- Put the request's key into ctx, and call `pick`, which runs the algorithm. The other kinds of affinity use this as their fallback.
-function _M:pick(upstream, ctx, pick)
+--- Put the request's key into ctx, the context that the algorithm reads, and let the algorithm pick an endpoint. The other kinds of
+-- affinity use this as their fallback.
+function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.key = self.key and self.key:read() or nil
-    return pick(upstream, ctx)
+    return pick_by_algorithm(upstream, ctx)
 end
 
 return _M

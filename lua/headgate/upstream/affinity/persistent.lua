@@ -17,54 +17,58 @@ local mt = { __index = _M }
 --   cookie           the cookie's settings. cookie.key is the secret with which addresses are hashed.
 --   key              the request's hash key for the fallback in hashed.lua, or nil
 --   ngx              the ngx API (hmac_sha1, encode_base64 and md5)
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     local ngx, secret, previous = options.ngx, options.cookie.key or options.id, options.previous
-    local backend = options.jar:backend()
+    local backend = options.jar:backend() -- ingress-nginx's name for the upstream
     return setmetatable({
         kind = options.kind, jar = options.jar, key = options.key, change = options.cookie.changeOnFailure,
         secret = secret, ready = options.ready, draining = options.draining,
+        -- A directory caches the hashes, so keep the previous one unless the secret has changed.
         directory = previous and previous.secret == secret and previous.directory
             or directory.new(function(address) return directory.hash(ngx, secret, address) end),
         -- The names that ingress-nginx gives to the peers.
-        compatible = previous and previous.compatible
+        ingress_nginx_directory = previous and previous.ingress_nginx_directory
             or directory.new(function(address) return ngx.md5(backend .. address) end),
     }, mt)
 end
 
---- @tparam boolean|nil compatible true if the name is in the format of ingress-nginx
+--- @tparam boolean|nil is_ingress_nginx_format true if the name is in the format of ingress-nginx
 -- @treturn table|nil the peer that a cookie names
-function _M:find(name, compatible)
-    if compatible then
-        return self.compatible:peers(self)[name]
+function _M:find(name, is_ingress_nginx_format)
+    -- The directories take `self` for its lists ready and draining.
+    if is_ingress_nginx_format then
+        return self.ingress_nginx_directory:peers(self)[name]
     end
     return self.directory:find(self, name)
 end
 
---- Pick the peer of the request's session, or start a new session. `pick` runs the load-balancing algorithm.
-function _M:pick(upstream, ctx, pick)
-    local name, compatible = self.jar:read()
-    local bound_peer = name and self:find(name, compatible)
-    return self:pick_for(bound_peer, upstream, ctx, pick)
+--- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
+function _M:pick(upstream, ctx, pick_by_algorithm)
+    local name, is_ingress_nginx_format = self.jar:read()
+    local bound_peer = name and self:find(name, is_ingress_nginx_format)
+    return self:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
 end
 
 --- Send the cookie that binds the client to a peer.
 function _M:bind(peer)
-    local peer_directory = self.jar.compatible and self.compatible or self.directory
-    peer_directory:peers(self)
+    -- jar.compatible is true if new cookies must also work with ingress-nginx.
+    local peer_directory = self.jar.compatible and self.ingress_nginx_directory or self.directory
+    peer_directory:peers(self) -- brings peer_directory.names up to date
     self.jar:send(self.jar.compatible and peer_directory.names[peer.address] or peer_directory:name(peer))
 end
 
 --- Return the session's peer if it is available, or else pick another peer.
 -- @tparam table|nil bound_peer the peer that the request's cookie names
-function _M:pick_for(bound_peer, upstream, ctx, pick)
+function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
     if bound_peer then
-        ctx.any = false
+        ctx.any = false -- do not pick blocked peers
+        -- Use the bound peer unless it is ejected, down or at its concurrency limit, or has already failed this request.
         if resumable(bound_peer, ctx.tried) then
             return bound_peer
         end
     end
-    local peer = hashed.pick(self, upstream, ctx, pick)
+    local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
     -- An existing session is only moved with changeOnFailure, and never because its peer is merely at its concurrency limit.
     if peer and (not bound_peer or self.change and not bound_peer.full) then
         self:bind(peer)

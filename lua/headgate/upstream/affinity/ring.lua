@@ -3,6 +3,8 @@
 -- `all` contains every peer, and `staying` only the ready peers.
 --
 -- In the methods, `key` identifies a session, and `ctx` is the balancer's context, with the peers that the request has already tried.
+-- A ring's owner(key) is the peer to which the key hashes. Its winner(key, ctx) is the owner or, if that is unavailable, the next
+-- available peer on the ring.
 local chash = require "headgate.upstream.chash"
 local resumable = require "headgate.upstream.affinity.resumable"
 
@@ -28,7 +30,7 @@ end
 -- @tparam boolean|nil ketama true places the peers as ingress-nginx does
 function _M.new(ready, draining, previous, crc32, ketama)
     local self = { crc32 = crc32, ketama = ketama, ready = ready, leaving = {} }
-    -- If all peers are draining, none is preferred.
+    -- `leaving` is the set of addresses that must not get new sessions. It stays empty if all peers are draining.
     if #ready > 0 and #draining > 0 then
         for _, peer in ipairs(draining) do
             self.leaving[peer.address] = true
@@ -38,7 +40,7 @@ function _M.new(ready, draining, previous, crc32, ketama)
     if not next(self.leaving) then
         self.staying = self.all
     else
-        self.before = previous and previous.staying
+        self.before = previous and previous.staying -- ready_ring() may reuse its points
     end
     return setmetatable(self, mt)
 end
@@ -63,10 +65,12 @@ end
 -- @treturn table|nil nil if no peer is available
 function _M:keep(key, ctx)
     local owner = self.all:owner(key)
+    -- resumable() also accepts an owner that is only briefly unresponsive, which winner() would skip.
     if owner and resumable(owner, ctx.tried) then
         return owner
     end
     local peer = self.all:winner(key, ctx)
+    -- The substitute is draining, so look for a ready peer instead.
     if peer and self.leaving[peer.address] and owner ~= peer then
         return ready_ring(self):winner(key, ctx) or peer
     end

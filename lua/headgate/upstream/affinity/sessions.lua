@@ -17,7 +17,12 @@ local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 --   ngx               the ngx API
 --   get               reads an nginx variable; see variable.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
--- @treturn table the functions below. Their argument `session` holds a route's session settings, as the daemon pushed them.
+-- @treturn table the functions below. Their argument `session` holds a route's session settings, as the daemon pushed them:
+--   name        the name of the cookie or header
+--   header      true if the token is in a header instead of a cookie
+--   sessionKey  the secret for the hashes
+--   lifetimeMs  how long a token is valid, or nil for no limit
+--   permanent   true if the cookie outlives the browser session
 function _M.new(deps)
     local ngx = deps.ngx
     local self = {}
@@ -30,6 +35,7 @@ function _M.new(deps)
         return directory.new(function(address) return hash(session, address) end)
     end
 
+    -- Return the mapping between peers and their hashed names (directory.lua). It is cached in the settings.
     local function directory_of(session)
         session.directory = session.directory or new_directory(session)
         return session.directory
@@ -37,11 +43,13 @@ function _M.new(deps)
 
     --- @treturn string|nil the name of the peer in the request's token, if that is valid
     function self.read(session)
+        -- Work out once which nginx variable holds the token.
         session.variable = session.variable
             or session.header and header_variable(session.name) or "cookie_" .. session.name
         local token = (deps.get(session.variable, without_copy) or ""):sub(1, MAX_TOKEN_BYTES)
         local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
         local lifetime = session.lifetimeMs
+        -- A valid token has the right signature and has not expired.
         if signed and signature == hash(session, signed)
             and not (lifetime and ngx.now() * 1000 - tonumber(start) >= lifetime) then
             return name
@@ -49,7 +57,7 @@ function _M.new(deps)
         return nil
     end
 
-    --- @treturn table|nil the peer of that name
+    --- Return the peer with a name from a token, or nil. `runtime` is the upstream's state, with the lists of its peers.
     function self.peer(session, runtime, name)
         return directory_of(session):find(runtime, name)
     end
@@ -63,6 +71,7 @@ function _M.new(deps)
             return
         end
         local cookies = ngx.header["Set-Cookie"]
+        -- nginx returns nil, a string or a list, depending on how many cookies the response already sets.
         cookies = type(cookies) == "table" and cookies or { cookies }
         cookies[#cookies + 1] = session.name .. "=" .. token .. "; Path=/"
             .. (session.permanent and "; Max-Age=" .. math.ceil(session.lifetimeMs / 1000) or "")
@@ -84,6 +93,7 @@ function _M.new(deps)
                 end
                 local upstream = deps.upstreams:get(route.backend, deps.state:stamp())
                 local peer = upstream and self.peer(session, upstream.runtime, name)
+                -- Stay with this backend if the peer can serve the session, or if it is merely at its concurrency limit (`full`).
                 if peer and (resumable(peer) or peer.full) then
                     return route
                 end
@@ -96,6 +106,7 @@ end
 
 --- @treturn table|nil the session settings of a route
 function _M.of(route)
+    -- route.steps holds the settings of the route's filters. Sessions belong to the filter "delivery".
     local delivery = route.backend and route.steps and route.steps.delivery
     return delivery and delivery.session
 end

@@ -9,6 +9,11 @@ local min = math.min
 local _M = {}
 local mt = { __index = _M }
 
+-- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil. The options are:
+--   subset  how many peers share each key, or nil for one
+--   hash    function(text) returns a 32-bit number
+--   ketama  true picks the same peers as ingress-nginx
+--   random  math.random
 function _M.new(peers, previous, options)
     local subset = options.subset and min(options.subset, #peers) or 1
     -- A key such as the client IP often represents a session, so it stays with a peer that briefly stops responding.
@@ -22,6 +27,7 @@ function _M.new(peers, previous, options)
     }, mt)
 end
 
+-- Return the peer for the request's key ctx.key, or nil if no peer is available.
 function _M:pick(ctx)
     local key, subset = ctx.key, self.subset
     -- If the subset contains all peers, hashing is unnecessary.
@@ -29,9 +35,9 @@ function _M:pick(ctx)
         return self.draws:pick(ctx)
     end
     if subset > 1 then
-        return self.ring:ranked(key, ctx, self.random(subset))
+        return self.ring:ranked(key, ctx, self.random(subset)) -- the key's first, second, … choice, at random
     end
-    return self.ring:winner(key, ctx)
+    return self.ring:winner(key, ctx) -- the key's first available choice
 end
 
 return _M

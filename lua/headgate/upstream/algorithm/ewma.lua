@@ -36,24 +36,26 @@ local function mean(self, peers, now)
 end
 
 --- Create the algorithm for a list of peers. Existing peers keep their averages, and new peers start with the mean of those averages.
--- By address, self.value holds each average, and self.touched the time of its last update.
+-- options.load(peer) returns the number of requests in flight to a peer, and options.now() returns seconds.
 function _M.new(peers, previous, options)
     local self = {
         peers = peers, draws = weighted_random.new(peers, nil, options),
-        load = options.load, now = options.now, value = {}, touched = {},
+        load = options.load, now = options.now,
+        value = {}, touched = {}, -- by the peer's address
+        -- The longest recent response time of a successful request, and when it was measured.
         slowest = previous and previous.slowest or 0,
         slowest_at = previous and previous.slowest_at or 0,
     }
-    local now, sum = options.now(), 0
-    local known = previous and previous.value or {}
+    local now, total_weight = options.now(), 0
+    local previous_averages = previous and previous.value or {}
     for _, peer in ipairs(peers) do
         local address = peer.address
-        sum = sum + peer.weight
-        if known[address] then
-            self.value[address], self.touched[address] = known[address], previous.touched[address]
+        total_weight = total_weight + peer.weight
+        if previous_averages[address] then
+            self.value[address], self.touched[address] = previous_averages[address], previous.touched[address]
         end
     end
-    self.mean_weight = sum / #peers
+    self.mean_weight = total_weight / #peers
     local initial_average = mean(self, peers, now)
     for _, peer in ipairs(peers) do
         if not self.value[peer.address] then
@@ -71,7 +73,8 @@ function _M:average(peer)
     return value and decayed(value, self.touched[peer.address], self.now()) or 0
 end
 
---- Return the cost of using a peer. Its requests in flight are scaled by its weight, and during slow start also by its share.
+--- Return the cost of using a peer. Its requests in flight are scaled by its weight. During slow start, they are also scaled by
+-- peer.share, the fraction of its normal traffic that the peer should get.
 local function cost(self, peer)
     local queued = self.load(peer) * self.mean_weight / (peer.weight * (peer.share or 1))
     return max(self:average(peer), MIN_SECONDS) * (queued + 1)
@@ -94,16 +97,17 @@ function _M:observe(peer, seconds, failed)
     elseif seconds > slowest then
         self.slowest, self.slowest_at = seconds, now
     end
+    -- The longer ago the last update was, the less the old average counts.
     local idle = max(now - self.touched[address], 0)
-    local weight = exp(-idle / DECAY_SECONDS)
-    self.value[address] = value * weight + seconds * (1 - weight)
+    local old_fraction = exp(-idle / DECAY_SECONDS)
+    self.value[address] = value * old_fraction + seconds * (1 - old_fraction)
     self.touched[address] = now
 end
 
 function _M:pick(ctx)
     local draws = self.draws
     local first = draws:pick(ctx)
-    local second = first and draws:challenger(ctx, first)
+    local second = first and draws:challenger(ctx, first) -- another random peer, or nil
     if second and cost(self, second) < cost(self, first) then
         return second
     end

@@ -10,14 +10,22 @@ local mt = { __index = _M }
 -- from where the last scan ended.
 local WINDOW = 128
 
+-- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil.
+-- options.load(peer) returns the number of requests in flight to a peer, and options.random is math.random.
 function _M.new(peers, previous, options)
-    local self = { peers = peers, load = options.load, turn = {}, values = {}, weighted = false }
-    local known = previous and previous.turn or {}
+    local self = {
+        peers = peers, load = options.load,
+        weighted = false, -- whether the peers' weights differ
+        turn = {}, -- each peer's accumulated weight in the round robin, by address
+        values = {}, -- a scratch list for pick_weighted()
+    }
+    local previous_balances = previous and previous.turn or {}
     for _, peer in ipairs(peers) do
         self.weighted = self.weighted or peer.weight ~= peers[1].weight
-        self.turn[peer.address] = known[peer.address] or 0
+        self.turn[peer.address] = previous_balances[peer.address] or 0
     end
     self.draws = weighted_random.new(peers, nil, options)
+    -- The next scan begins after this index. It starts at random, so that the workers do not all begin with the same peer.
     self.last = options.random(#peers) - 1
     return setmetatable(self, mt)
 end
@@ -25,14 +33,14 @@ end
 --- Return a peer's requests in flight divided by its weight, or nil if the peer may not be picked.
 -- peer.share is only set during slow start, and is the fraction of its normal traffic that the peer should get.
 local function load_score(self, peer, ctx)
-    if not eligible(peer, ctx) then
+    if not eligible(peer, ctx) then -- it is ejected, down or at its limit, or has already failed this request
         return nil
     end
     local load = self.load(peer)
     if peer.share then
         -- Count the new request, too. Otherwise an idle peer in slow start would always win.
         load = (load + 1) / peer.share - 1
-        self.saw_slow_start = true
+        self.saw_slow_start = true -- for pick()
     end
     return load / peer.weight
 end
@@ -55,32 +63,33 @@ local function pick_unweighted(self, ctx, width)
     return best
 end
 
--- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin,
--- for which self.turn holds each peer's accumulated weight.
+-- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin.
 local function pick_weighted(self, ctx, width)
-    local peers, n, from, values = self.peers, #self.peers, self.last, self.values
+    local peers, n, from, scores = self.peers, #self.peers, self.last, self.values
+    -- First pass: compute the scores, and find the lowest.
     local min_score
     for i = 1, width do
         local score = load_score(self, peers[(from + i - 1) % n + 1], ctx) or false
-        values[i] = score
+        scores[i] = score
         if score and not (min_score and score >= min_score) then
             min_score = score
         end
     end
-    local turn, total, best = self.turn, 0, nil
+    -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and pays the sum of the weights.
+    local balances, total, best = self.turn, 0, nil
     for i = 1, width do
-        if min_score and values[i] == min_score then
+        if min_score and scores[i] == min_score then
             local peer = peers[(from + i - 1) % n + 1]
             total = total + peer.weight
-            turn[peer.address] = turn[peer.address] + peer.weight
-            if not best or turn[peer.address] > turn[best.address] then
+            balances[peer.address] = balances[peer.address] + peer.weight
+            if not best or balances[peer.address] > balances[best.address] then
                 best = peer
             end
         end
     end
     if best then
-        turn[best.address] = turn[best.address] - total
-        self.last = width == n and from or from + width
+        balances[best.address] = balances[best.address] - total
+        self.last = width == n and from or from + width -- the window only moves if it does not cover all peers
     end
     return best
 end

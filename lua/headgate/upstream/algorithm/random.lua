@@ -1,6 +1,4 @@
---- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. During slow start,
--- the weight is multiplied by peer.share. The algorithm keeps no state, so any number of proxies together spread the load evenly.
--- p2c and ewma build on it, and chash uses it for requests without a key.
+--- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
 
 local floor = math.floor
@@ -21,6 +19,7 @@ function _M.new(peers, _, options)
         sum = sum + peer.weight
         sums[i] = sum
     end
+    -- The cumulative weights are only needed if the weights differ.
     self.sums = weighted and sums or nil
     return setmetatable(self, mt)
 end
@@ -67,7 +66,7 @@ local function draw_by_scan(self, ctx, excluded)
             end
         end
     end
-    return last
+    return last -- nil if no peer is eligible; otherwise only reached through a rounding error
 end
 
 --- Draw a peer: each has a chance by its weight, and by its share while it is in slow start.
@@ -79,6 +78,7 @@ function _M:pick(ctx, excluded)
         local index = sums and search_cumulative(sums, random() * sums[self.count]) or random(self.count)
         local peer = peers[index]
         local share = peer.share
+        -- A peer in slow start is accepted only with the probability `share`.
         if peer ~= excluded and eligible(peer, ctx) and (not share or random() < share) then
             return peer
         end
@@ -91,6 +91,7 @@ end
 -- @treturn table|nil
 function _M:challenger(ctx, first)
     local second = self:pick(ctx, first)
+    -- The second peer is kept with the probability second.share / first.share.
     if second and second.share and self.random() * (first.share or 1) >= second.share then
         return nil
     end

@@ -1,6 +1,4 @@
---- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
--- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.current), chooses the
--- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
+--- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
@@ -28,7 +26,7 @@ local function resume_position(peers, previous)
     return 0
 end
 
---- Each worker begins at a random peer, so that they do not all start with the first.
+--- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil.
 function _M.new(peers, previous, options)
     local weighted, total = false, 0
     for _, peer in ipairs(peers) do
@@ -36,18 +34,19 @@ function _M.new(peers, previous, options)
     end
     local self = {
         peers = peers,
+        -- The index of the last picked peer. It starts at random, so that the workers do not all begin with the same peer.
         last = previous and resume_position(peers, previous) or options.random(#peers) - 1,
     }
     if options.random ~= _M.random then
         self.random = options.random
     end
     if weighted then
-        local known = previous and previous.current or {}
+        local previous_balances = previous and previous.current or {}
         -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
         local scale = previous and previous.total and total / previous.total or 0
         self.weighted, self.total, self.current = true, total, {}
         for _, peer in ipairs(peers) do
-            self.current[peer.address] = (known[peer.address] or 0) * scale
+            self.current[peer.address] = (previous_balances[peer.address] or 0) * scale
         end
     end
     if weighted and #peers > MAX_WEIGHTED then
@@ -72,20 +71,20 @@ local function pick_unweighted(self, ctx, ignore_slow_start)
 end
 
 local function pick_weighted(self, ctx)
-    local peers, current, total, best = self.peers, self.current, 0, nil
+    local peers, balances, total, best = self.peers, self.current, 0, nil
     for i = 1, #peers do
         local peer = peers[i]
         if eligible(peer, ctx) then
             local address, weight = peer.address, peer.weight * (peer.share or 1)
             total = total + weight
-            current[address] = current[address] + weight
-            if not best or current[address] > current[best.address] then
+            balances[address] = balances[address] + weight
+            if not best or balances[address] > balances[best.address] then
                 best = peer
             end
         end
     end
     if best then
-        current[best.address] = current[best.address] - total
+        balances[best.address] = balances[best.address] - total
     end
     return best
 end
@@ -97,6 +96,7 @@ function _M:pick(ctx)
     if self.weighted then
         return pick_weighted(self, ctx)
     end
+    -- If all eligible peers are in slow start and have passed up their turn, go round again and ignore slow start.
     return pick_unweighted(self, ctx, false) or pick_unweighted(self, ctx, true)
 end
 

@@ -20,6 +20,7 @@ local REMEMBER_SECONDS = 24 * 3600
 --   count         function(cluster name, requests) adds to the metric
 --   idle_sockets  function() returns this worker's idle sockets as a list of strings
 function _M.new(deps)
+    -- By cluster name: the number of requests since the last tick, and whether any of them belonged to a sticky session.
     return setmetatable({ deps = deps, requests = {}, sessions = {} }, mt)
 end
 

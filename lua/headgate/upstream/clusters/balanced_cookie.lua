@@ -4,6 +4,14 @@
 --
 -- A key without a tag was issued when the upstream had only one cluster. It is replaced with a tagged key for the same peer.
 -- Anybody can forge an untagged key, so such a key never leads to a cluster with weight 0.
+--
+-- This file relies on these fields and functions of other files:
+--   cluster.in_use          false if the cluster has weight 0 and is no standby
+--   cluster.size            the number of its peers; cluster.ready lists the peers that accept new sessions
+--   peer.full               true if the peer is at its concurrency limit
+--   ring:owner(key)         the peer to which a key hashes, even if it is unavailable
+--   resumable(peer, tried)  whether the peer is available for an existing session, and not among the request's failed tries
+--   jar                     reads and sets the cookie. jar.compatible means that it uses the format and hashing of ingress-nginx.
 local directory = require "headgate.upstream.affinity.directory"
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
@@ -22,6 +30,7 @@ local function random_key(self, cluster)
     return ("%s%08x"):format(self.tags[cluster], self.random() * 2 ^ 32)
 end
 
+-- Start a session in a cluster: find a key for an available peer, set it as the cookie, and return the peer, or nil.
 local function begin_session(self, cluster, ctx)
     if #cluster.ready == 0 then
         return nil
@@ -63,12 +72,14 @@ function _M.new(options)
             self.of_untagged = cluster
         end
     end
+    -- The callback for choice:search(). It is created here, so that requests need not create a closure.
     function self.begin_in(cluster, ctx)
         return begin_session(self, cluster, ctx)
     end
     return self
 end
 
+-- Replace an untagged cookie with a tagged key that hashes to the same peer.
 local function send_tagged_key(self, peer)
     local ring = ring_of(peer.cluster, self.crc32, self.jar.compatible)
     for _ = 1, REPLACEMENT_KEYS do
@@ -84,34 +95,38 @@ end
 -- @treturn boolean|nil true if the session must keep its cookie, because its peer is merely at its concurrency limit,
 --   or has failed only this request
 local function resume_session(self, ctx)
-    local key, compatible = self.jar:read()
-    local tagged = key and self.by_tag[key:sub(1, TAG_LENGTH)]
-    local cluster = tagged or key and self.of_untagged
+    local key, is_ingress_nginx_format = self.jar:read()
+    local tagged_cluster = key and self.by_tag[key:sub(1, TAG_LENGTH)]
+    local cluster = tagged_cluster or key and self.of_untagged
+    -- The session is unusable if its cluster is unknown or empty, or if the request must use another cluster.
     if not cluster or cluster.size == 0 or ctx.cluster and ctx.cluster ~= cluster then
         return nil
     end
-    local ring = ring_of(cluster, self.crc32, compatible)
+    local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local failed = not resumable(owner, ctx.tried) and not owner.full
     local keep_cookie = owner.full or resumable(owner) and not self.change
+    -- Normally another peer of the same cluster stands in for a failed one. The cluster is chosen anew instead with changeOnFailure,
+    -- if the cluster has weight 0, or if several tries of this request have already failed in it.
     if failed and (self.change or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
         return nil, keep_cookie
     end
     local peer = ring:keep(key, ctx)
-    if peer == owner and not tagged then
+    if peer == owner and not tagged_cluster then
         send_tagged_key(self, owner)
     end
     return peer, keep_cookie
 end
 
 --- Pick the peer of the session, or begin one.
-function _M:pick(upstream, ctx, pick)
-    ctx.any = false
+function _M:pick(upstream, ctx, pick_by_algorithm)
+    ctx.any = false -- do not pick blocked peers
     local peer, keep_cookie = resume_session(self, ctx)
     if not peer and not keep_cookie then
         peer = self.choice:search(ctx, nil, self.begin_in)
     end
-    return peer or hashed.pick(self, upstream, ctx, pick)
+    -- Without a session's peer, let the load-balancing algorithm pick one, and leave the cookie as it is.
+    return peer or hashed.pick(self, upstream, ctx, pick_by_algorithm)
 end
 
 return _M

@@ -3,7 +3,17 @@
 -- with the lowest rank share the traffic by weight.
 --
 -- This module has the same interface as an algorithm. ctx.tried is the set of addresses that have failed this request.
--- ctx.cluster, if set, is the only cluster that may be used.
+-- ctx.cluster, if set, is the only cluster that may be used. ctx.key is the text to hash, if any. ctx.any is true in the balancer's
+-- last attempt, which also accepts ejected peers.
+--
+-- A cluster (runtime/clusters.lua) has these fields:
+--   name, weight, size  size is the number of its peers
+--   standby             it is a backup for the clusters that have a weight
+--   in_use              its weight is above 0, or it is a standby
+--   healthy             it has a usable peer that is neither ejected nor down
+--   serving             it currently gets the first tries of requests
+--   reserve             its draining peers are a backup for its ready peers
+--   ready_algorithm, draining_algorithm  pick among those peers; nil if there are none
 local bit = require "bit"
 local known_of = require("headgate.upstream.runtime").known_of
 
@@ -20,8 +30,10 @@ local UNHEALTHY_RANK = 1000
 -- Steps of the golden ratio spread evenly over [0, 1) from any start. So each worker meets the
 -- weights within a few requests, and workers need not coordinate.
 local GOLDEN_STEP = 0.6180339887498949
+-- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
 
+-- The algorithm "ewma" measures response times. observe() and average() forward these calls to the instance in the peer's cluster.
 local function observe(_, peer, seconds, failed)
     local algorithm = peer.cluster and peer.cluster.ready_algorithm
     if algorithm and algorithm.observe then
@@ -42,6 +54,7 @@ end
 --   crc32   the hash function
 function _M.new(upstream, previous, deps)
     local self = {
+        -- upstream.reconnect is set if the peers are NodePorts, whose connections may be repeated; see should_reconnect().
         runtime = upstream.runtime, reconnects = upstream.reconnect ~= nil, clusters = {},
         random = deps.random, crc32 = deps.crc32, position = previous and previous.position or deps.random(),
         -- These lists are parallel to `clusters`. search() recomputes the ranks for each pick.
@@ -50,7 +63,7 @@ function _M.new(upstream, previous, deps)
     for _, cluster in ipairs(upstream.runtime.clusters) do
         if cluster.in_use and cluster.size > 0 then
             table.insert(self.clusters, cluster)
-            table.insert(self.weights, max(cluster.weight, 1))
+            table.insert(self.weights, max(cluster.weight, 1)) -- a standby may have weight 0
             table.insert(self.seeds, deps.crc32(cluster.name))
         end
         if cluster.ready_algorithm and cluster.ready_algorithm.observe then
@@ -95,6 +108,8 @@ local function index_by_hash(self, rank, hash)
     local best, highest = nil, -1
     for i = 1, #self.clusters do
         if self.ranks[i] == rank then
+            -- Mix the key's hash with the cluster's seed. The top 53 bits give a uniform number u in [0, 1). With the score weight /
+            -- -ln(u), each cluster wins in proportion to its weight.
             local mixed = (hash * 0x100000000ULL + self.seeds[i]) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
@@ -107,7 +122,7 @@ local function index_by_hash(self, rank, hash)
     return best
 end
 
---- @tparam number point from 0 to the sum of the weights of that rank
+--- Lay the weights of the clusters with a rank end to end, and return the index of the cluster into whose stretch `point` falls.
 local function index_by_weight(self, rank, point)
     local found
     for i = 1, #self.clusters do
@@ -134,6 +149,7 @@ local function best_rank(self)
     return best, total
 end
 
+-- Return the next number in [0, 1) for a choice by weight.
 local function next_position(self, ctx)
     if ctx.tried then
         return self.random() -- retries must not disturb the sequence of first tries
@@ -161,7 +177,7 @@ function _M:search(ctx, key, pick_in)
         if peer then
             return peer
         end
-        ranks[i] = huge
+        ranks[i] = huge -- this cluster has no peer to offer, so leave it out
         rank, total = best_rank(self)
     end
     return nil
@@ -184,8 +200,10 @@ local function should_reconnect(self, ctx)
 end
 
 function _M:pick(ctx)
+    -- To reconnect, search with a fresh context, in which no peer counts as tried and ejected peers are not allowed.
     local peer = should_reconnect(self, ctx)
         and self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready)
+    -- Draining peers are only used if no cluster has a ready peer.
     return peer or self:search(ctx, ctx.key, pick_ready) or self:search(ctx, ctx.key, pick_draining)
 end
 

@@ -12,32 +12,34 @@ local _M = {}
 
 --- A persistent cookie names its peer, whichever cluster the peer is in. But cookies in ingress-nginx's format are hashes without
 -- a secret, so a client can forge them. They are replaced with cookies in headgate's format, and never lead to a cluster with weight 0.
-local function pick_persistent(self, upstream, ctx, pick)
-    local name, guessable = self.jar:read()
-    local bound_peer = name and self:find(name, guessable)
+local function pick_persistent(self, upstream, ctx, pick_by_algorithm)
+    local name, is_forgeable = self.jar:read() -- the second result is true for ingress-nginx's format
+    local bound_peer = name and self:find(name, is_forgeable)
+    -- Ignore the cookie if a test request selects another cluster, or if a forgeable cookie names a peer in a cluster with weight 0.
     if bound_peer and (ctx.cluster and ctx.cluster ~= bound_peer.cluster
-        or guessable and not bound_peer.cluster.in_use) then
+        or is_forgeable and not bound_peer.cluster.in_use) then
         bound_peer = nil
-    elseif bound_peer and guessable then
-        self:bind(bound_peer)
+    elseif bound_peer and is_forgeable then
+        self:bind(bound_peer) -- sends a new cookie for the same peer
     end
-    return self:pick_for(bound_peer, upstream, ctx, pick)
+    return self:pick_for(bound_peer, upstream, ctx, pick_by_algorithm) -- bound_peer if it is available, or else another peer
 end
 
 local function new_persistent(options)
-    options.jar.compatible = false
+    options.jar.compatible = false -- never write cookies in ingress-nginx's format
     local self = persistent.new(options)
     self.pick = pick_persistent
     return self
 end
 
---- A test request neither reads nor writes the binding, because other users may share its client IP.
-local function pick_by_client_ip(self, upstream, ctx, pick)
+--- Pick the peer to which the client IP is bound. A test request neither reads nor writes that binding, because other users may share
+-- its client IP.
+local function pick_by_client_ip(self, upstream, ctx, pick_by_algorithm)
     if not ctx.cluster then
-        return client_address.pick(self, upstream, ctx, pick)
+        return client_address.pick(self, upstream, ctx, pick_by_algorithm)
     end
-    ctx.any = false
-    return self.ring:settle(self.get("binary_remote_addr"), ctx) or pick(upstream, ctx)
+    ctx.any = false -- do not pick blocked peers, such as ejected ones
+    return self.ring:settle(self.get("binary_remote_addr"), ctx) or pick_by_algorithm(upstream, ctx)
 end
 
 local function new_client_ip(options)
@@ -60,12 +62,12 @@ end
 -- @tparam table choice chooses a cluster; see choice.lua
 -- @tparam table|nil previous the affinity that this one replaces
 -- @tparam table deps the same dependencies as for balancer.builder()
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(config, upstream, choice, previous, deps)
     local options = affinity.options(config, upstream, previous, deps)
     options.choice = choice
     options.clusters = upstream.runtime.clusters
-    options.first = config.clusters.first
+    options.first = config.clusters.first -- the cluster of cookies that were issued before there were several clusters
     if config.cookie then
         return config.cookie.persistent and new_persistent(options) or balanced_cookie.new(options)
     end

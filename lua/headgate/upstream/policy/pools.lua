@@ -19,7 +19,11 @@ function _M.new(now)
         pools[i] = { name = "headgate_https_" .. i, number = i, owners = {}, holders = {} }
     end
     return setmetatable({
-        now = now, pools = pools, newest = {}, leases = {}, turn = 0, swept = now(),
+        now = now, pools = pools,
+        leases = {}, -- the set of all leases
+        newest = {}, -- the current lease for each pair of an owner and an upstream
+        turn = 0, -- grows with each lease, so that new leases are spread over the pools
+        swept = now(),
     }, mt)
 end
 
@@ -27,6 +31,7 @@ end
 -- @treturn boolean false if the pool may have another owner's connection to it
 function _M.claim(lease, address)
     local pool = lease.pool
+    -- A lease without a pool uses no keepalive, and so needs no reservation.
     if not pool or lease.addresses[address] then
         return true
     end
@@ -56,6 +61,7 @@ end
 -- nginx has not yet run the timers that close the expired connections.
 local function sweep(self)
     for lease in pairs(self.leases) do
+        -- Always drop a lease without a pool, so that the next request looks for a free pool again.
         if not lease.pool or lease.busy == 0 and self.swept - lease.used > IDLE_SECONDS then
             drop_lease(self, lease)
         end
@@ -74,13 +80,15 @@ local function every_peer(runtime, predicate)
     return true
 end
 
+-- Create a lease in the first pool in which no other owner has any of the upstream's addresses.
 local function new_lease(self, key, owner, runtime)
     local previous = self.newest[key]
     local lease = {
         key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
-        addresses = {}, busy = 0, name = "headgate_https_unkept",
+        addresses = {}, busy = 0, name = "headgate_https_unkept", -- the pool without keepalive, unless one is found below
     }
     self.turn = self.turn + 1
+    -- Prefer the pool of the previous lease, which may still have idle connections for this owner.
     local first = previous and previous.pool and previous.pool.number or self.turn
     for i = first, first + POOLS - 1 do
         local pool = self.pools[(i - 1) % POOLS + 1]
@@ -89,7 +97,7 @@ local function new_lease(self, key, owner, runtime)
             break
         end
     end
-    every_peer(runtime, function(address) return _M.claim(lease, address) end)
+    every_peer(runtime, function(address) return _M.claim(lease, address) end) -- reserves all addresses
     self.newest[key], self.leases[lease] = lease, true
     return lease
 end
@@ -104,6 +112,7 @@ function _M:take(owner, runtime)
     end
     local key = owner .. runtime.id
     local lease = self.newest[key]
+    -- Every change of the upstream creates new lists of peers, and then needs a new lease.
     if not lease or lease.ready ~= runtime.ready or lease.draining ~= runtime.draining then
         lease = new_lease(self, key, owner, runtime)
     end
