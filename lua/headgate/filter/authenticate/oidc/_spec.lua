@@ -179,7 +179,7 @@ describe("a session", function()
 
     it("begins while userinfo is down only if the ID token has all required claims", function()
         responses.userinfo = nil
-        assert.is_true(select(2, login()).passing) -- `passing` marks a temporary failure
+        assert.is_true(select(2, login()).temporary)
         id_token[1].groups = { "g" }
         assert.is_table((login()))
     end)
