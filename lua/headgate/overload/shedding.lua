@@ -3,7 +3,12 @@
 --
 -- Each Service has a numbered "account", to which the connections of its requests are assigned. While less than 75 % of the
 -- worker's connections are busy, every request is admitted. Above that, the decision is based on a "census": a scan of all
--- connections that counts them by account and by client IP (connection_table.lua).
+-- connections (connection_table.lua). It has these fields:
+--   accounts      the usage of each account: its `total` connections, those `waiting` for a response, and `clients`, the count per IP
+--   excess        the slow connections of clients that have too many
+--   incomplete    the other client connections without an admitted request
+--   pooled        the idle connections to backends
+--   idle_streams  the number of connection slots that idle HTTP/3 clients take
 local max, min = math.max, math.min
 
 local _M = {}
@@ -23,7 +28,7 @@ local CENSUS_SECONDS = 1
 local MIN_CENSUS_SECONDS = 0.05
 local NO_USAGE = { total = 0, waiting = 0 }
 
---- Find the client IP that holds more than half of an account's connections.
+--- Find the client IP that holds more than half of an account's connections. Trusted proxies do not count.
 local function dominant_client(usage, is_trusted)
     for ip, count in pairs(usage.clients) do
         if count > usage.total / 2 and not is_trusted(ip) then
@@ -37,7 +42,7 @@ end
 -- Services of the largest namespace are compared with the largest single Service. All other Services are compared with the
 -- total of the largest namespace. So a namespace gains nothing by spreading its load over many Services.
 -- @tparam string measure "waiting" or "total"
-local function largest_user(census, accounts, measure)
+local function new_reference_usage(census, accounts, measure)
     local largest_service = 0
     local namespaces = {}
     for account_id, usage in pairs(census.accounts) do
@@ -64,6 +69,7 @@ end
 -- @treturn table the functions below. Every request is admitted until start() is called.
 function _M.new(deps)
     local self = {}
+    -- Set by start(): the worker's connection table, its size, and the number of busy connections from which requests may be refused.
     local connections, limit, pressure_from
     local accounts = {} -- by number: service ("shop/web") and namespace
     local census
@@ -79,10 +85,11 @@ function _M.new(deps)
         census = connections.census()
         census.time = deps.now()
         census.busy = busy
+        -- These connections can be closed to make room, so they do not count as load.
         census.reclaimable = #census.excess + #census.incomplete + #census.pooled
             + census.idle_streams
-        census.largest_waiting = largest_user(census, accounts, "waiting")
-        census.largest_total = largest_user(census, accounts, "total")
+        census.largest_waiting = new_reference_usage(census, accounts, "waiting")
+        census.largest_total = new_reference_usage(census, accounts, "total")
         -- The connections of requests that are admitted after the census, in all and by account.
         census.added = 0
         census.added_to = {}
@@ -111,40 +118,43 @@ function _M.new(deps)
     local function fits(account_id, added, added_to_account)
         local usage = census.accounts[account_id] or NO_USAGE
         local namespace = accounts[account_id].namespace
+        -- Assume that each added connection has replaced a reclaimable connection.
         local load = connections.busy() - max(0, census.reclaimable - added)
-        local change = added_to_account
-        -- One client must not lock all others out of a Service.
+        local adjustment = added_to_account
+        -- One client must not lock all others out of a Service. So its connections do not count against the other clients.
         if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
-            change = change - usage.clients[usage.dominant_client]
+            adjustment = adjustment - usage.clients[usage.dominant_client]
         end
         local max_waiting = allowance(load, LIMIT_WAITING_FROM, census.largest_waiting(namespace))
         local max_total = allowance(load, LIMIT_TOTAL_FROM, census.largest_total(namespace))
-        return usage.waiting + change < max_waiting and usage.total + change < max_total
+        return usage.waiting + adjustment < max_waiting and usage.total + adjustment < max_total
     end
 
     local function has_room_for(account_id)
-        if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - 4) then
+        if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - 4) then -- always keep at least 4 connections free
             return false
         end
         recent_census(CENSUS_SECONDS)
         if fits(account_id, census.added, census.added_to[account_id] or 0) then
             return true
         elseif not fits(account_id, 0, 0) then
-            -- A small user may have had a short peak just when the census was taken.
+            -- The account was already over its allowance at the census. Refuse a large user at once. A small user (up to 1/16 of the
+            -- limit) may only have had a short peak, so count again.
             if (census.accounts[account_id] or NO_USAGE).total > limit / 16 then
                 return false
             end
             recent_census(MIN_CENSUS_SECONDS)
         else
             -- The request only fits if the requests that were admitted since the census have ended, so count again.
+            -- If there were many, do not accept a cached census of any age.
             recent_census(census.added > limit / 256 and 0 or MIN_CENSUS_SECONDS)
         end
         return fits(account_id, census.added, census.added_to[account_id] or 0)
     end
 
     local function admit_under_pressure(account_id)
-        connections.unassign()
-        connections.make_room()
+        connections.unassign() -- the current request must not count against itself
+        connections.make_room() -- schedules the closing of idle and slow connections
         if not has_room_for(account_id) then
             self.refused_at = deps.now()
             deps.count_refusal(accounts[account_id].service)
@@ -163,6 +173,7 @@ function _M.new(deps)
         local by_service = {}
 
         local function open_account(id)
+            -- An upstream ID such as "shop/web/80" belongs to the Service "shop/web" in the namespace "shop".
             local service = id:match("^[^/]*/[^/]*") or id
             if not by_service[service] then
                 table.insert(accounts, { service = service, namespace = id:match("^[^/]*") })

@@ -17,12 +17,14 @@ local function largest_users(census)
     local function add(name, used)
         used_by[name] = (used_by[name] or 0) + used
     end
+    -- An account holds the connections of one Service. Its dominant client, if any, is the IP that has more than half of them.
     for _, usage in pairs(census.accounts) do
         add("Service " .. usage.service, usage.total)
         if usage.dominant_client then
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
+    -- Add the clients that have too many slow connections, and the other connections that have no admitted request yet.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end
@@ -52,20 +54,20 @@ end
 function _M.new(deps)
     local self = {}
     local census_from = deps.http3 and COUNT_STREAMS_FROM or NAME_USERS_FROM
-    local closed_at = -math.huge
+    local last_closed_at = -math.huge
 
     --- Publish the figures of this worker. Call this once a second.
     -- @tparam table connections see ffi/worker_connections.lua
     function self.publish(connections)
-        local closed = connections.take_closed()
+        local closed = connections.take_closed() -- the connections that were closed to make room since the last call
         if closed > 0 then
-            closed_at = deps.now()
+            last_closed_at = deps.now()
             deps.count_closed(closed)
         end
-        local shed_at = math.max(closed_at, deps.shedding.refused_at or -math.huge)
+        local last_shed_at = math.max(last_closed_at, deps.shedding.refused_at or -math.huge)
         local report = {
             used = connections.busy(), limit = connections.limit, users = {},
-            refused = deps.now() - shed_at < REMEMBER_SHEDDING_SECONDS,
+            refused = deps.now() - last_shed_at < REMEMBER_SHEDDING_SECONDS,
         }
         if report.used >= census_from * report.limit then
             local census = deps.shedding.census(CENSUS_SECONDS)

@@ -6,6 +6,7 @@ local CHUNK_BYTES = 64 * 1024
 -- After this many chunks, the worker briefly serves other requests.
 local CHUNKS_PER_YIELD = 32
 
+-- Read a body from nginx's temporary file. A file that is too large is not read at all. The results are the same as for each().
 local function read_file(ngx, path, max_bytes, on_chunk)
     local file, err = io.open(path, "rb")
     if not file then
@@ -36,15 +37,15 @@ end
 -- @treturn[1] true
 -- @return[2] nil, and the HTTP status with which to reject the request, such as 413 for a body over max_bytes
 function _M.each(r, max_bytes, on_chunk)
-    local ngx, length = r.phase.ngx, r.body_length()
+    local ngx, length = r.phase.ngx, r.body_length() -- the length is -1 if unknown
     if length > max_bytes then
         return nil, 413
     elseif length ~= 0 and not r:reserve_body(length) then
-        return nil, 507
+        return nil, 507 -- no disk space for the body
     end
     -- lua-nginx-module 0.10.26 raises an error for HTTP/2 requests without Content-Length. That is harmless if there is no body.
     if not pcall(ngx.req.read_body) then
-        return length == 0 or nil, 411
+        return length == 0 or nil, 411 -- callers ignore the status if the first result is true
     end
     local path = ngx.req.get_body_file()
     if path then

@@ -64,7 +64,8 @@ local WEAK_KEYS = { __mode = "k" }
 local sets = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
 
---- @tparam table list the name of a claim, followed by its values
+--- Return the values of a condition as a set. Email addresses are converted to lower case.
+-- @tparam table list the name of a claim, followed by its values
 local function set_of(list)
     if not sets[list] then
         local set = {}
@@ -93,6 +94,7 @@ end
 --- Record that a route needs a claim.
 -- @tparam table|nil values the set of values that the route checks for, or nil if it needs the whole claim
 local function record_needed_claim(route, name, values)
+    -- route.named_claims maps each claim to a set of values, or to true if the whole claim is needed.
     local named = route.named_claims or {}
     route.named_claims = named
     if not values or named[name] == true then
@@ -198,6 +200,7 @@ function _M.matcher(conditions, route)
     for _, list in ipairs(conditions) do
         local name = list[1]
         local wanted = set_of(list)
+        -- The email address is needed whole, because it is also matched against patterns such as "*@example.com".
         record_needed_claim(route, name, name ~= "email" and wanted or nil)
         matches = add_condition(matches, name, wanted)
     end
@@ -225,7 +228,7 @@ function _M.keep(claims, named)
         end
         kept[name] = value
     end
-    user.keep(claims, kept)
+    user.keep(claims, kept) -- adds the claims that describe the user
     return kept
 end
 

@@ -18,14 +18,14 @@ local PERSISTENCE = "^headgate%-session%-" .. ("%x"):rep(8) .. "="
 
 --- Iterate over the cookies of a header, without the white space around them.
 function _M.each(header)
-    local at = 1
+    local position = 1
     return function()
-        local first = find(header, "[^; \t]", at)
+        local first = find(header, "[^; \t]", position)
         if not first then
             return nil
         end
-        at = find(header, ";", first, true) or #header + 1
-        local last = at - 1
+        position = find(header, ";", first, true) or #header + 1
+        local last = position - 1
         while header:byte(last) == SPACE or header:byte(last) == TAB do
             last = last - 1
         end
@@ -35,11 +35,11 @@ end
 
 --- Return the values of the cookies with exactly this name, up to MAX_VALUES.
 function _M.values(header, name)
-    local start, values = name .. "=", nil
+    local name_prefix, values = name .. "=", nil
     for cookie in _M.each(header or "") do
-        if sub(cookie, 1, #start) == start then
+        if sub(cookie, 1, #name_prefix) == name_prefix then
             values = values or {}
-            values[#values + 1] = sub(cookie, #start + 1)
+            values[#values + 1] = sub(cookie, #name_prefix + 1)
             if #values == MAX_VALUES then
                 break
             end
@@ -52,8 +52,9 @@ end
 function _M.without_sessions(header)
     local kept = {}
     for cookie in _M.each(header) do
-        local from = cookie:match("^__Host%-()") or cookie:match("^__Secure%-()") or 1
-        if sub(cookie, from, from + #_M.SESSION - 1) ~= _M.SESSION
+        -- Find where the name continues after an optional prefix. "()" captures a position.
+        local name_start = cookie:match("^__Host%-()") or cookie:match("^__Secure%-()") or 1
+        if sub(cookie, name_start, name_start + #_M.SESSION - 1) ~= _M.SESSION
             or find(cookie, PERSISTENCE) then
             kept[#kept + 1] = cookie
         end

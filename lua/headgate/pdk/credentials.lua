@@ -19,6 +19,7 @@ local NONE = {}
 -- @tparam string setter "policy" if a policy's `forward` block sets it, or "server" if an authentication server does
 function _M.declare_identity(route, name, setter)
     route.identity_headers = route.identity_headers or {}
+    -- If both declare the header, "policy" wins.
     if route.identity_headers[name] ~= "policy" then
         route.identity_headers[name] = setter
     end
@@ -96,6 +97,7 @@ function _M.withhold(r, name)
     local value, count = r:header(name)
     if value then
         r.withheld = r.withheld or {}
+        -- Store a repeated header as a list. The argument 0 lifts the limit on the number of headers.
         r.withheld[name] = count == 1 and value or ngx.req.get_headers(0)[name]
         ngx.req.clear_header(name)
     end
@@ -107,6 +109,7 @@ end
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
     local checks = (r.route.credential_headers or NONE)[name]
+    -- r.step is the step of the access checks that is running, or nil before they begin. r.step.owner is its level.
     if not checks or not r.step or _M.identity_setter(r.route, name) == "policy" then
         return false
     end
@@ -120,7 +123,7 @@ end
 
 --- Temporarily restore the withheld headers that the check may disclose, and call callback(conf, r).
 -- The callback may yield, but must not end the request.
--- @return the callback's result
+-- @return the callback's result, which must not be nil or false
 function _M.with_disclosed(r, id, callback, conf)
     if not r.withheld then
         return callback(conf, r)

@@ -22,6 +22,7 @@ int CRYPTO_memcmp(const void *a, const void *b, size_t length);
 void ERR_clear_error(void);
 ]])
 
+-- All functions share this output buffer, which is large enough for SHA-512.
 local out, size = ffi.new("unsigned char[64]"), ffi.new("unsigned int[1]")
 local digests = {}
 
@@ -77,7 +78,7 @@ function hmac:final()
     local context = self.context
     check_openssl(C.HMAC_Final(context, out, size) == 1, "an HMAC")
     self.context = nil
-    C.HMAC_CTX_free(ffi.gc(context, nil))
+    C.HMAC_CTX_free(ffi.gc(context, nil)) -- removes the finalizer, so that the context is not freed twice
     return (ffi.string(out, size[0]))
 end
 

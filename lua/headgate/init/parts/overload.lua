@@ -31,6 +31,7 @@ _M.usage = usage.new({
     count_closed = filter_counters.new(metrics, "overload_closed_total"),
 })
 
+-- Counts this worker's connections. It is nil until start(), and stays nil if nginx's structs are unknown.
 local connections
 
 --- Publish this worker's connection usage. Call this once a second. After a reload, the new worker with the same ID publishes instead.

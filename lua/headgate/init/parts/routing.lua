@@ -35,13 +35,15 @@ local retired = core.retired
 local has_host = core.has_host
 local sessions = balancing.sessions
 
--- This worker's cache of the routes of each hostname.
+-- This worker's cache of the routes of each hostname. state:kind runs the builder on each host that the daemon pushes.
+-- `other` builds Ingress hosts. The wrapper lets a worker that a reload has replaced keep each host's previous version too.
 local hosts = state:kind("host", previous_load.keeping(rule_hosts.builder({
     other = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 }), retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
+-- All regexes of routes run through this timer, which limits the CPU time that they may take for one request.
 local regex_timer = regex_time.new({
     pcre = function(may_continue) return pcre.new({ nginx = ffi.C, go_on = may_continue }) end,
     data = span.data, place = handover.place, clocks = stall.CLOCKS,
@@ -50,8 +52,8 @@ local re = regex.new(regex_timer.run)
 
 --- Like re.find, but responds with 503 if the regex engine fails. Rewrites use it, because without
 -- the capture groups the backend would receive the wrong path.
-local function find_or_refuse(subject, pattern, options, _, n)
-    local from, to, err = re.find(subject, pattern, options, nil, n)
+local function find_or_refuse(subject, pattern, options, _, capture_group)
+    local from, to, err = re.find(subject, pattern, options, nil, capture_group)
     if err then
         return reasons.exit(ngx, ngx.HTTP_SERVICE_UNAVAILABLE, "regex-failed")
     end
@@ -72,6 +74,7 @@ local listener_table = listeners.new({
 })
 
 -- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
+-- `unverified` skips the check of client certificates. It is only for routers that describe requests instead of serving them.
 local function by_listener(inner_router, unverified)
     return reserved.router(listener_requests.router({
         listeners = listener_table, router = inner_router, get = get_variable, whole = variables.whole,

@@ -9,7 +9,7 @@ local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local failure_report = require "headgate.telemetry.failure_report"
 local failures = require "headgate.telemetry.failures"
-local known_of = require("headgate.upstream.runtime").known_of
+local peers_by_address = require("headgate.upstream.runtime").known_of
 local metrics = require "headgate.telemetry.metrics"
 local outcome = require "headgate.ffi.outcome"
 local request_fields = require "headgate.ffi.request_fields"
@@ -48,6 +48,7 @@ local function request_start()
     return seconds
 end
 
+-- function(hostname, label) reports whether a route with this metrics label exists on a Gateway API listener.
 local exists_on_listener = rule_hosts.label_finder({
     state = state, hosts = hosts, listeners = routing.listeners,
 })
@@ -70,6 +71,7 @@ local function has_route(label)
     if id then
         return dict:get("upstream/" .. id) ~= nil
     end
+    -- The route may belong to an ordinary Ingress, to an Ingress class with its own addresses, or to a Gateway.
     local host = hosts:peek(metrics.host_of(label), state:stamp())
     return host ~= nil and metrics.has_label(host, label)
         or exists_in_class(metrics.host_of(label), label)
@@ -86,8 +88,9 @@ local request_metrics = metrics.new({
 
 --- Report whether nginx has recently run out of source ports for an endpoint (upstream/source_ports.lua).
 local function lacks_source_port(address)
+    -- Find the balancer's state for the current request's upstream, and in it the state of the endpoint (peer).
     local runtime = peer_registry.runtimes[handover.upstream() or ""]
-    local peer = runtime and known_of(runtime)[address]
+    local peer = runtime and peers_by_address(runtime)[address]
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 

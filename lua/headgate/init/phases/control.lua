@@ -39,6 +39,7 @@ local function connections()
     return ok and counts or {}
 end
 
+-- Format nginx's version number. For example, 1024000 becomes "1.24.0".
 local function nginx_version()
     local n = ngx.config.nginx_version
     return string.format("%d.%d.%d", n / 1000000, n / 1000 % 1000, n % 1000)
@@ -53,8 +54,9 @@ _M.control = control.new({
     retired = retired, yield = yield, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     failures = ngx.shared.headgate_failures,
-    siblings = function() return siblings.new(io.open) end,
+    siblings = function() return siblings.new(io.open) end, -- tells which other workers are still alive
     resources = resources.report,
+    -- The sources of the Prometheus metrics, including the shared dicts whose memory usage is reported.
     exposition = {
         dict = ngx.shared.headgate_metrics, get = get_variable, connections = connections,
         dicts = {

@@ -13,13 +13,13 @@ local is_surely_complete = require("headgate.ffi.outcome").is_surely_complete
 local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
-local was_kept = require("headgate.ffi.peer").was_kept
+local was_connection_reused = require("headgate.ffi.peer").was_kept
 
 local ngx = ngx
 local state = core.state
 local get_variable = core.get
-local handover = core.handover
-local cleanups = core.cleanups
+local handover = core.handover -- holds the router's results for the current request, such as its upstream
+local cleanups = core.cleanups -- callbacks that must run when a request ends
 local response_status = core.status
 local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
@@ -37,14 +37,16 @@ local _M = {}
 --- The rewrite_by_lua handler that runs after a failed attempt on a route with a backend policy.
 _M.retry = retries.retry
 
---- The balancer_by_lua handler of the internal upstream block that upstream/spare_try.lua uses for retries.
+--- The balancer_by_lua handler of an internal upstream block. upstream/spare_try.lua uses it to detect whether this nginx build
+-- retries a request by itself after a keepalive connection was dropped.
 _M.balance_retry = spare_try.balance
 
 --- The balancer_by_lua handler, which picks an endpoint.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
-    upstreams = upstreams, spare = spare_try, policy_tries = retries, was_kept = was_kept,
-    claim = response_cache and response_cache.claim,
+    upstreams = upstreams, spare = spare_try, policy_tries = retries, was_kept = was_connection_reused,
+    claim = response_cache and response_cache.claim, -- returns the upstream of a request that goes through the cache
+    -- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
     timeout_is_final = not config.custom_retries and handover.is_gateway_route or nil,
 })
 if tracer then
@@ -60,6 +62,7 @@ function _M.log(has_reason)
         peer_registry:finished(upstream_id, status, get_variable)
     end
     local reason
+    -- Look for a failure reason only if the request may have failed. Even a 200 has failed if its response was cut short.
     if status >= 400 or status < 200 or has_reason or not is_surely_complete() then
         reason = failures.finish(status, has_reason)
     end
@@ -103,9 +106,10 @@ function _M.failed()
     if body_space:lacked_room() then
         return reasons.exit(ngx, 507, "no-body-space")
     end
-    return reasons.exit(ngx, 500, failures.settle(500))
+    return reasons.exit(ngx, 500, failures.settle(500)) -- settle() determines and records the reason
 end
 
+-- Reserve disk space for the response. It counts towards the backend's namespace, such as "shop" in "shop/web/80".
 local function reserve_response(max_bytes, length)
     local namespace = (handover.upstream() or ""):match("^[^/]*")
     return body_space:reserve_response(namespace, max_bytes, length)
@@ -121,6 +125,7 @@ end
 
 --- The log_by_lua handler of routes with filters.
 function _M.log_steps()
+    -- If no feature needs the full log handler, only run the cleanups. Filters record a failure in $headgate_reason.
     if config.log_phase then
         _M.log(core.variables.filled("headgate_reason"))
     else

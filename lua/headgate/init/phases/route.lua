@@ -71,6 +71,25 @@ local global_rule_deps = {
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
 --- Build a routing handler. It is built twice, for client traffic and for `headgate explain`. deps holds the dependencies that differ.
+--
+-- For both:
+--   router, upstreams, clients  look up routes, upstreams and IP allow-lists
+--   handover     passes the routing result to later phases
+--   hang_up      ends a request for which there is no listener
+-- Only for client traffic:
+--   shedding     rejects requests under overload
+--   peers        counts the requests in progress per endpoint
+--   limited      picks the nginx locations that enforce concurrency limits
+--   uploads      decides whether to stream a request body
+--   bodies       reserves disk space for buffered bodies
+--   head         writes the headers of the backend request; false if there are trusted proxies
+--   plain_steps  the nginx location whose simple filters may run in the routing phase
+--   metrics, trace  count and trace requests
+-- Only for `headgate explain`:
+--   explain      records the decisions
+--   unwatched    a router that records nothing
+--   sent         receives the target of a rewritten request
+--   refused      receives the reason why a rule for all hosts has blocked the request
 local function new_route_handler(deps)
     local context = {
         ngx = ngx, variables = variables, config = config, state = state, shedding = deps.shedding,
@@ -102,10 +121,12 @@ local function new_route_handler(deps)
         settings = settings, report = worker_report, hang_up = deps.hang_up, trace = deps.trace,
         misdirected = config.passthrough and passthrough.misdirected,
     })
+    -- Each request first gets a fresh time budget for regexes, then passes the rules for all hosts, and is then routed.
     return regex_timer.timed(global_rules.around(route, global_rule_deps, deps.refused))
 end
 
---- The server_rewrite_by_lua handler for client traffic. It takes the scheme, "http" or "https".
+--- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
+-- The wrapper ends HTTP/1 keepalive in a worker that a reload has replaced.
 _M.route = last_request.around(new_route_handler({
     router = by_listener(router), hang_up = connection.hang_up, shedding = overload.shedding,
     upstreams = upstreams, clients = client_lists, handover = request_handover,
@@ -118,6 +139,7 @@ _M.route = last_request.around(new_route_handler({
     head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get_variable, counters = counters, load = config.load })
 
+-- Serve ACME HTTP-01 tokens before routing, unless the hostname belongs to another Ingress class than the local address.
 if config.acme then
     _M.route = acme.around(_M.route, {
         ngx = ngx, get = get_variable, meta = meta, decode = cjson.decode,
@@ -132,6 +154,7 @@ end
 -- detects the HTTP/2 preface. switch_to_h2c is the rewrite_by_lua handler that then switches the connection.
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = response_status, route = _M.route })
 
+-- Wrappers around the real lookups, which record each result for `headgate explain`.
 local recorder = explain.watch({
     router = whole_router, upstreams = upstreams,
     clients = client_lists, address = function() return ngx.var.remote_addr end,

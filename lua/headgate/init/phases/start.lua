@@ -64,7 +64,10 @@ local function tick()
             certificates.preloader.tick()
         end
     end
+    -- config.load grows with each reload. Publish it, so that older workers can tell that they have been replaced.
     load_number.claim(meta, config.load)
+    -- Drop deleted objects from this worker's caches. state:sweep() returns true only after a deletion, and only then must the
+    -- balancer look for deleted upstreams.
     peer_registry:sweep(state:sweep() and upstream_exists or nil, state.yield)
     local now = monotonic_now()
     local last_cleanup = peers_dict:get("reaped")
@@ -73,6 +76,7 @@ local function tick()
     if (not last_cleanup or now - last_cleanup >= 1) and peers_dict:safe_set("reaped", now) then
         counters:reap(worker_report.pid, siblings.new(io.open))
         core.stores:sweep()
+        -- After an upgrade, import the logouts that release 0.3 has recorded. safe_add ensures that this happens only once.
         if ngx.shared.headgate_store_index:safe_add("logouts are inherited", true) then
             logout.inherit(ngx.shared.headgate_logins, core.stores)
         end
@@ -87,34 +91,40 @@ local function check_structures()
         ngx.log(ngx.ERR, message)
     end
     if not layout.fits.variable then
-        variables.distrust()
+        variables.distrust() -- read nginx variables through the normal Lua API instead
     end
 end
 
 --- The init_worker_by_lua handler. It initializes the worker and starts its timers.
 function _M.start()
+    -- Identify this worker in its status report. Register it, so that a crash can be told from an orderly exit.
     worker_report.pid = ngx.worker.pid()
     worker_report.generation = config.generation
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
         worker_report.on_leave = crashes.register(meta, ngx.worker.id(), config.load, monotonic_now())
     end
     metrics.pid = worker_report.pid
+    -- Seed the generators, so that each worker produces different values.
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     request_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
+    -- Publish the number of this reload, and take a slot in the counters that all workers share.
+    -- siblings.new returns a function that tells which workers are alive, so that the slots of dead workers are freed.
     load_number.claim(meta, config.load)
     counters:set_load(config.load)
     if not counters:claim(worker_report.pid, siblings.new(io.open)) then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     gc_tuner:start()
+    -- Detect whether this nginx build retries by itself after a dropped keepalive connection.
     core.timers.later(0, spare_try.tick)
+    -- nginx calls the timer one last time, with premature = true, when the worker begins to exit.
     local ok, err = ngx.timer.every(1, function(premature)
-        core.timers.recover()
+        core.timers.recover() -- restarts background jobs that are overdue
         if not premature then
             tick()
         elseif config.http3 then
-            quic.leave()
+            quic.leave() -- leaves the UDP listeners to the new workers
         end
         worker_report:write()
         -- Flush failure reports before the metrics, because the daemon fetches the reports only after it sees new counts.

@@ -30,7 +30,9 @@ local handshakes = listener_handshakes.new({
 })
 
 --- The ssl_client_hello_by_lua handler. nginx.conf uses it if TLS passthrough is on, a Gateway verifies client certificates,
--- or the edge hosts share their session ticket keys.
+-- The ssl_client_hello_by_lua handler. nginx.conf uses it if TLS passthrough is on, a Gateway verifies client certificates,
+-- or the edge hosts share their session ticket keys. config.passthrough is the Unix socket of the stream process.
+-- The first argument handles Ingress hosts, and the second passes on the connections of a Gateway's TLS listeners.
 _M.pass_through = config.passthrough and handshakes.hello(
     passthrough.new({
         ngx = ngx, router = router, state = state, socket = config.passthrough,
@@ -41,15 +43,18 @@ _M.pass_through = config.passthrough and handshakes.hello(
 --- Report whether a hostname belongs to a different Ingress class than the address that the client connected to.
 local function belongs_to_other_class(name)
     local stamp = state:stamp()
+    -- in_use is false if there are no Gateways and no classes with their own addresses. A port describes a local address and port.
     local port = listeners:in_use(stamp) and listeners:port(connection.destination())
     return listeners:withholds(port, name, stamp)
 end
 
+-- Wrap the handler, so that it first passes ACME TLS-ALPN-01 connections to the daemon.
 if config.acme_socket then
     _M.pass_through = acme.before_hello(_M.pass_through,
         passthrough.giver({ ngx = ngx, socket = config.acme_socket }), belongs_to_other_class)
 end
 
+-- Wrap the handler, so that it first installs the session ticket keys that the edge hosts share.
 if config.ticket_seconds then
     _M.pass_through = tickets.before_hello(_M.pass_through, {
         group = group, seconds = config.ticket_seconds, now = monotonic_now, keys = ticket_keys,
