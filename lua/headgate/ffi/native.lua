@@ -52,6 +52,7 @@ function _M.loader(define, structure, ...)
         local state, code, exports = C.luaL_newstate(), string.dump(define), ffi.new(structure)
         assert(state ~= nil, "out of memory")
         C.luaL_openlibs(state)
+        -- Push define and its arguments onto the new state's stack: the C declarations, the struct's address and the helpers.
         assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         C.lua_pushstring(state, structures .. INTERFACE)
         C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", exports))))
@@ -67,6 +68,7 @@ function _M.loader(define, structure, ...)
     end
 
     return function()
+        -- Load only once. After a failure, every call raises the same error.
         loaded = loaded or not failure and load()
         if not loaded then
             error("this build of nginx is not supported: " .. failure, 0)
@@ -75,7 +77,7 @@ function _M.loader(define, structure, ...)
     end
 end
 
---- The functions of hooks.lua.
+--- Return the callbacks that add deadlines, status checks and TLS settings to requests to backends (hooks.lua).
 _M.hooks = _M.loader(hooks, "headgate_hooks")
 
 return _M

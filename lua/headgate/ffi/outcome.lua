@@ -4,6 +4,8 @@
 -- The offsets of these fields differ between nginx builds, so we locate each field once, by looking for neighbouring fields with
 -- known values. This module only reads. If a field is not found, the functions report nothing unusual, and the request is logged
 -- with a less specific reason. A "try" is one attempt to send the request to a backend endpoint.
+--
+-- fits.upstream is true if our C declarations match the running nginx. In a request, `states` is an array with one entry per try.
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -37,15 +39,16 @@ local FIRST_WRITER, LAST_WRITER = 24, 64
 local FIRST_STATE, LAST_STATE = 80, 170
 -- The distance from the `length` field to the `state` field. It is one word more since nginx 1.29.
 local LENGTH_BEFORE_STATE = 16
-local BUFFER_WORDS = 10
+local BUFFER_WORDS = 10 -- the size of ngx_buf_t
+-- The offset of the flags in ngx_event_pipe_t, which depends on whether nginx is built with thread support.
 local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
 local TIMED_OUT = C.HEADGATE_TIMED_OUT
-local PIPE_DONE, PIPE_EOF = 0x10, 0x40
-local SMALLEST_POINTER = 0x10000
+local PIPE_DONE, PIPE_EOF = 0x10, 0x40 -- nginx's flags upstream_done and upstream_eof
+local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
 
-local has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
+local has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end) -- fails in an nginx without TLS
 
 -- The cached offsets. Each is nil until it has been found.
 local length_word, writer_word, pipe_word
@@ -56,6 +59,7 @@ local function proxied_request()
     return fits.upstream and r.upstream ~= nil and r.states ~= nil and r.states.count > 0 and r
 end
 
+-- Report whether the memory looks like an in-memory ngx_buf_t: its four pointers are in order, and its file position is 0.
 local function is_read_buffer(buffer)
     return buffer.start ~= nil and buffer.start <= buffer.pos and buffer.pos <= buffer.last
         and buffer.last <= buffer.limit and buffer.file[0] == 0
@@ -64,6 +68,7 @@ end
 --- Locate the count of the bytes that the endpoint has yet to send. It follows the read buffer.
 local function find_length(r)
     local words = cast(POINTERS, r.upstream)
+    -- First find the `state` field, which points to the last entry of r.states. Then test both possible distances back from there.
     local state = r.states.first + (r.states.count - 1) * r.states.size
     for word = FIRST_STATE, LAST_STATE do
         if words[word] == state then
@@ -82,6 +87,7 @@ end
 local function find_writer(r)
     local words = cast(POINTERS, r.upstream)
     for word = FIRST_WRITER, LAST_WRITER do
+        -- The word just before the writer points to the writer, and the writer uses the request's pool.
         if words[word] == words + word + 1 and cast(WRITER, words + word).pool == r.pool then
             writer_word = word
             break
@@ -96,6 +102,7 @@ local function find_pipe(r)
     local log = words[FIRST_LOG] == r.connection.log and FIRST_LOG or LAST_LOG
     for word = log + 1, FIRST_WRITER do
         if cast(NUMBERS, words)[word] >= SMALLEST_POINTER then
+            -- The second word of a real pipe is the client's connection.
             pipe_word = cast(POINTERS, words[word])[1] == r.connection and word or nil
             break
         end
@@ -141,6 +148,8 @@ local function pipe_is_incomplete(r)
     if pipe.pool ~= r.pool then
         pipe = cast(PIPE, words + PIPE_FLAGS_WITHOUT_THREADS)
     end
+    -- The response is incomplete if the pipe is not done and still expects bytes. The exception is a response without a
+    -- length, for which the endpoint's close is the normal end.
     return pipe.pool == r.pool and band(pipe.flags, PIPE_DONE) == 0 and pipe.length ~= 0
         and not (pipe.length == UNTIL_CLOSED and band(pipe.flags, PIPE_EOF) ~= 0)
 end
@@ -152,6 +161,7 @@ function _M.is_surely_complete()
     end
     local r = cast(REQUEST, get_request())
     local upstream = cast(NUMBERS, r.upstream)
+    -- Either no endpoint was involved, or no bytes are missing and writing to the client has not timed out.
     return upstream == nil
         or upstream[length_word] == 0 and band(r.connection.write.flags, TIMED_OUT) == 0
 end
@@ -169,6 +179,8 @@ function _M.is_incomplete()
     if missing_bytes == 0 then
         return false
     end
+    -- For a buffered response, the pipe has the up-to-date count. An unbuffered response is incomplete if it has a known
+    -- length, or if it has ended with a timeout instead of a close.
     local incomplete = pipe_is_incomplete(r)
     if incomplete == nil then
         incomplete = missing_bytes ~= UNTIL_CLOSED or _M.endpoint_timed_out()

@@ -35,7 +35,7 @@ _M.STOPPED = STOPPED
 --- The size of PCRE's JIT stack. With callouts, a repeated group needs nearly twice as much stack.
 _M.STACK_BYTES = 128 * 1024
 
-local JIT = 4
+local JIT = 4 -- the Lua module's flag for JIT compilation
 local ERROR_BYTES = 256
 -- Map the option letters of ngx.re to PCRE's flags. Our extra letter "C" inserts a callout before each item of the pattern.
 local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
@@ -60,6 +60,7 @@ local function new_pcre2_matcher(C, callout)
     return function(regex, data, length)
         local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
         local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, match_data, context)
+        -- Copy the start and end offset of each group to the place where the Lua module's own matcher stores them.
         for i = 0, 2 * count - 1 do
             regex.captures[i] = C.pcre2_get_ovector_pointer_8(match_data)[i]
         end
@@ -78,7 +79,7 @@ end
 --   watch(regex, data, length)  is like run, but go_on can abort it
 function _M.new(deps)
     local C, should_continue = deps.nginx, deps.go_on
-    local is_pcre2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10
+    local is_pcre2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10 -- PCRE2's versions start at 10
     local callout = ffi.cast("headgate_callout", function() return should_continue() and 0 or STOPPED end)
     local message = new_array("unsigned char[?]", ERROR_BYTES)
     local self = { watch = (is_pcre2 and new_pcre2_matcher or new_pcre_matcher)(C, callout) }
@@ -98,7 +99,7 @@ function _M.new(deps)
     end
 
     function self.run(regex, data, length)
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, 0, data, length, 0)
+        local count = C.ngx_http_lua_ffi_exec_regex(regex, 0, data, length, 0) -- the variable avoids a tail call
         return count
     end
 

@@ -21,12 +21,14 @@ function _M.was_kept()
     if not fits.upstream or r.upstream == nil then
         return nil
     end
+    -- `rest` holds the last words of ngx_peer_connection_t. Its log pointer is the first or the second, depending on the version.
     local rest, log = r.upstream.peer.rest, r.connection.log
     local log_index = rest[0] == log and 0 or rest[1] == log and 1
     if not log_index then
         return nil
     end
-    for word = log_index + 1, log_index + 3, 2 do -- the flags follow the log, or in newer versions its next fields, hint and sid
+    -- The flags are one word after the log, or three words in newer versions, which insert the fields hint and sid.
+    for word = log_index + 1, log_index + 3, 2 do
         local flags = tonumber(cast(NUMBER, rest[word]))
         if flags < SMALLEST_POINTER and band(flags, LOG_ERROR) == ERROR_ERR then
             return band(flags, CACHED) ~= 0

@@ -1,7 +1,14 @@
 --- Lets a timer find and inspect this worker's connections to backends (peers), and the requests that use them.
 -- nginx may free a request as soon as the caller yields, so the caller must not use any result of this module after yielding.
 --
--- The flags in `fits` say which of our C declarations match the running nginx.
+-- The flags in `fits` say which of our C declarations match the running nginx. The code relies on these fields of nginx:
+--   connection.io.listening   the listener that accepted the connection; NULL if nginx opened it to a peer
+--   connection.ssl            two pointers that are both NULL without TLS
+--   layout.socket(connection) further fields: the serial `number`, the count of `requests`, and `flags`
+--   event.timer.key           the deadline of a read or write event, in milliseconds
+--   request.states            an array with one entry for each attempt ("try") to reach a peer
+--
+-- Several functions return their result through a local variable, to avoid a tail call that LuaJIT cannot compile.
 local bit = require "bit"
 local ffi = require "ffi"
 local layout = require "headgate.ffi.layout"
@@ -35,7 +42,7 @@ local TEXT = ffi.typeof("headgate_text *")
 local BYTES = ffi.typeof("char *")
 local INTEGER = ffi.typeof("intptr_t")
 local TIMER_OFFSET = ffi.offsetof("headgate_event", "timer")
-local REQUEST_SIGNATURE = 0x50545448
+local REQUEST_SIGNATURE = 0x50545448 -- "HTTP", with which nginx marks every request
 local SMALLEST_POINTER = 4096
 local SWITCHING_PROTOCOLS = 101
 local SOCKADDR_BYTES = 128
@@ -53,6 +60,7 @@ end
 local function connection_of(node)
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
+    -- Other timers keep something else in event.data. A real connection points back to the event.
     if cast(INTEGER, connection) < SMALLEST_POINTER
         or connection.read ~= event and connection.write ~= event then
         return nil
@@ -79,8 +87,10 @@ local function collect(describe, argument, from, limit)
     stack[0] = C.headgate_timer_tree.root
     while depth > 0 or stack[0] ~= sentinel do
         if stack[depth] == sentinel then
+            -- The left subtree is done, so visit the node above it, and continue with that node's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
+            -- Stop only between different deadlines, because the next call resumes by deadline.
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
@@ -89,7 +99,7 @@ local function collect(describe, argument, from, limit)
             local connection = connection_of(stack[depth])
             found[#found + 1] = connection and describe(connection, argument)
             stack[depth] = stack[depth].right
-        elseif tonumber(stack[depth].key) < from then
+        elseif tonumber(stack[depth].key) < from then -- this node and its left subtree are too early
             stack[depth] = stack[depth].right
         else
             stack[depth + 1] = stack[depth].left
@@ -129,7 +139,8 @@ end
 
 local function describe_idle(connection, idle_flag)
     local socket = layout.socket(connection)
-    -- A connection without any request is a pooled socket of Lua code (a cosocket), which we skip.
+    -- Skip, in this order: clients; connections in use; pooled sockets of Lua code (cosockets), which have no requests;
+    -- TLS connections; and connections whose idle timeout is not running or has already passed.
     if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 or socket.requests == 0
         or connection.ssl[0] ~= nil or connection.ssl[1] ~= nil
         or band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0
@@ -167,6 +178,7 @@ local function port_of(sockaddr)
     return sockaddr[2] * 256 + sockaddr[3]
 end
 
+-- Return the entry of list_pooled() for a connection, or nil unless it is an idle IP connection to a peer.
 local function describe_pooled(connection, idle_flag)
     if connection.io.listening ~= nil or band(layout.socket(connection).flags, idle_flag) == 0 then
         return nil
@@ -174,6 +186,7 @@ local function describe_pooled(connection, idle_flag)
     local local_address = new_array("uint8_t[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     local remote = _M.remote_address(connection)
+    -- Cut the IP address out of the sockaddr_in or sockaddr_in6.
     local ip = #remote == SOCKADDR_IN_BYTES and remote:sub(5, 8)
         or #remote == SOCKADDR_IN6_BYTES and remote:sub(9, 24)
     if not ip or C.headgate_local_name(connection.fd, local_address, length) ~= 0 then
@@ -186,6 +199,7 @@ end
 --- List all idle connections to peers, including TLS connections and Lua cosockets.
 -- @treturn table of "local port/remote IP in hexadecimal/remote port", such as "41000/0a000001/80"
 function _M.list_pooled()
+    -- Half of the bit "reusable" is the bit "idle", as in list_idle().
     return fits.overload and collect(describe_pooled, layout.table_shape.reusable_flag / 2) or {}
 end
 
@@ -202,7 +216,7 @@ end
 
 --- Has the peer sent the response headers?
 function _M.has_response(request)
-    return cast(INTEGER, current_try(request).header_time) >= 0
+    return cast(INTEGER, current_try(request).header_time) >= 0 -- it is -1 until the headers arrive
 end
 
 --- Has nginx seen the client close its connection, or reset its stream of HTTP/2 or HTTP/3?
@@ -219,7 +233,7 @@ function _M.is_abandoned(request)
         return false
     end
     local entry = layout.cache_entry(request)
-    local is_stored = entry and entry.valid_sec > 0
+    local is_stored = entry and entry.valid_sec > 0 -- only a response that is being cached has an expiry time
     return not is_stored and current_try(request).status ~= SWITCHING_PROTOCOLS
 end
 
@@ -231,7 +245,7 @@ end
 
 --- @treturn string such as "10.0.0.1:80"
 function _M.peer_address(request)
-    local name = cast(TEXT, request.upstream.peer.address[2])
+    local name = cast(TEXT, request.upstream.peer.address[2]) -- the three words are sockaddr, socklen and name
     return name ~= nil and ffi.string(name.data, name.len) or ""
 end
 

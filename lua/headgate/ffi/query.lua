@@ -18,6 +18,7 @@ function _M.reader(deps)
     local LIST = ffi.typeof("ngx_http_lua_ffi_table_elt_t *")
     local BYTES = ffi.typeof("unsigned char *")
     local ENTRY_BYTES = ffi.sizeof("ngx_http_lua_ffi_table_elt_t")
+    -- All calls reuse the scratch buffer. nginx requires the output argument `truncated`, but we ignore it.
     local scratch, truncated = buffer.new(), ffi.new("int[1]")
 
     return function(wanted)
@@ -28,6 +29,7 @@ function _M.reader(deps)
             return values
         end
         local length = tonumber(C.ngx_http_lua_ffi_req_get_querystring_len(request))
+        -- The scratch memory holds the array of parameters, followed by the decoded query to which they point.
         local memory = scratch:reserve(max_count * ENTRY_BYTES + length)
         local list, decoded = ffi.cast(LIST, memory), memory + max_count * ENTRY_BYTES
         local count = C.ngx_http_lua_ffi_req_get_uri_args(request, decoded, list, max_count)
@@ -35,6 +37,8 @@ function _M.reader(deps)
         for i = count - 1, 0, -1 do
             local key, value = list[i].key, list[i].value
             local name = span.of(ffi.cast(BYTES, key.data), key.len)
+            -- span.of() returns a Lua string for fewer than span.LONG bytes, and a span otherwise. A span cannot be a table key,
+            -- so a long name is stored under the equal string `wanted`. A parameter without a value gets "".
             if key.len < span.LONG or name == wanted then
                 values[key.len < span.LONG and name or wanted] =
                     value.len > 0 and span.of(ffi.cast(BYTES, value.data), value.len) or ""

@@ -12,7 +12,7 @@ return function(interface, exports, open_table, open_reserve)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, cast = ffi.C, ffi.cast
-    require("jit.opt").start("-fuse") -- see init/compiler.lua
+    require("jit.opt").start("-fuse") -- turns off operand fusion, as in the main Lua state (init/compiler.lua has the reason)
 
     ffi.cdef(interface .. [[
     extern volatile uintptr_t ngx_current_msec;
@@ -44,9 +44,18 @@ return function(interface, exports, open_table, open_reserve)
     local PERIOD_MS = 1000
 
     local reserve = open_reserve()
+    -- The view of nginx's connection table, which install() creates. This file uses:
+    --   slots, limit   the size of the table, and the number of connections for which the worker has file descriptors
+    --   busy()         the number of connections in use, without idle keep-alive clients
+    --   at(slot)       the connection, and its further fields: serial `number`, count of `requests`, and `start_time`
+    --   kind_of(slot)  a class such as "pooled", "incomplete" or "receiving" (waiting for a body, or HTTP/2)
+    --   census()       scans the table, and lists the slots that are `pooled`, `incomplete` or `excess`.
+    --                  Excess slots are the slow connections of the client IPs that have too many.
+    local connections
     -- Closing starts above start_at busy connections, or above flood_start_at during a flood of slow connections.
-    local connections, start_at, flood_start_at
+    local start_at, flood_start_at
     local flooded = false
+    -- The connections to close, in order. A scan is expensive, so its result serves many calls.
     local candidates = {}
     local next_candidate = 1
     local listed_at = 0
@@ -108,6 +117,7 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
+    -- Scan the table and rebuild the candidates. Other connections are listed only if no excess slow connection can be closed.
     local function list_candidates()
         local census = connections.census()
         local spared = math.ceil(connections.limit * SPARED_SHARE)
@@ -137,6 +147,7 @@ return function(interface, exports, open_table, open_reserve)
         return c.ssl[0] ~= nil or c.ssl[1] ~= nil
     end
 
+    -- Count a closed client. For a flooding client IP, also count its closed TLS connections, for limit_reconnects().
     local function count_closed(c)
         exports.closed = exports.closed + 1
         local ip = connections.ip_of(c)
@@ -164,6 +175,7 @@ return function(interface, exports, open_table, open_reserve)
     -- @treturn boolean whether it was closed
     local function close(candidate)
         local c, socket = connections.at(candidate.slot)
+        -- A different serial number means that the slot now holds another connection.
         if connections.kind_of(candidate.slot) ~= candidate.kind
             or socket.number ~= candidate.number or socket.requests ~= candidate.requests then
             return false
@@ -191,7 +203,7 @@ return function(interface, exports, open_table, open_reserve)
             time_out(oldest)
         end
     end
-    jit.off(close_idle_clients)
+    jit.off(close_idle_clients) -- closing may call back into Lua, which is forbidden from compiled code
 
     local function make_room()
         if connections.limit < connections.slots then
@@ -206,6 +218,7 @@ return function(interface, exports, open_table, open_reserve)
         local first = candidates[next_candidate]
         local lifetime = first and first.kind == "receiving" and RECEIVING_LIFETIME_MS
             or CANDIDATES_LIFETIME_MS
+        -- Scan if the candidates are used up, or if the list is too old.
         if may_search and not first or C.ngx_current_msec - listed_at > lifetime then
             list_candidates()
         end
@@ -227,11 +240,14 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
+    -- Replaces nginx's accept handler on the listening sockets.
     local function on_accept(event)
         safely(make_room)
+        -- nginx does not say which connection it has accepted, so note the free slot that it will use next.
+        -- period_end is 0 until the first flood of TLS connections.
         local next_free = period_end > 0 and connections.next_free()
         C.ngx_event_accept(event)
-        reserve.keep_listening()
+        reserve.keep_listening() -- a failed accept pauses all sockets, but the control socket must stay open
         if next_free and C.ngx_current_msec < period_end then
             safely(limit_reconnects, next_free)
         end
@@ -271,6 +287,7 @@ return function(interface, exports, open_table, open_reserve)
         local hook = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
+            -- A listener is recognized by its accept handler. adopt() returns true for the control socket.
             if c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
             then
                 c.read.handler = reserve.adopt(c) and on_control_accept or hook

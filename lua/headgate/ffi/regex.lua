@@ -11,6 +11,7 @@ local function group(subject, regex, count, n)
     if n > regex.ncaptures then
         return nil
     end
+    -- `captures` has a 0-based start offset and an end offset for each group. The start is -1 for an unused group.
     local from = n < count and regex.captures[2 * n] or -1
     return from >= 0 and subject:sub(from + 1, regex.captures[2 * n + 1])
 end
@@ -33,7 +34,7 @@ function _M.new(run)
     function self.find(subject, pattern, options, _, n)
         local regex, count = run(subject, pattern, options)
         if not regex then
-            return nil, nil, count
+            return nil, nil, count -- without a match, `count` holds the error or nil
         end
         n = n or 0
         if n >= count or regex.captures[2 * n] < 0 then
@@ -45,7 +46,7 @@ function _M.new(run)
     function self.match(subject, pattern, options)
         local regex, count = run(subject, pattern, options)
         if not regex then
-            return nil, count
+            return nil, count -- without a match, `count` holds the error or nil
         end
         -- The table reserves one hash slot for the caller. Most regexes have at most two groups, so we read those without a loop,
         -- which LuaJIT would compile badly.

@@ -20,6 +20,7 @@ end
 
 --- @treturn number|nil $upstream_response_time in seconds; nil unless nginx has made and finished exactly one attempt to the backend
 function _M.response_time()
+    -- `states` is nginx's array with one entry per attempt. The response time is -1 while an attempt is running.
     local tries = fits.upstream and cast(REQUEST, get_request()).states or nil
     if tries == nil or tries.count ~= 1 then
         return nil
@@ -32,7 +33,7 @@ end
 -- @treturn cdata|nil
 function _M.allocate(bytes)
     local memory = fits.upstream and C.ngx_pnalloc(cast(REQUEST, get_request()).pool, bytes) or nil
-    return memory ~= nil and memory or nil
+    return memory ~= nil and memory or nil -- converts a NULL pointer to nil
 end
 
 return _M

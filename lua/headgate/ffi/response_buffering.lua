@@ -17,13 +17,14 @@ local MIB = 1024 * 1024
 -- which end the "writer" struct: the backend connection, the request's pool and a limit. These constants bound the search, in words.
 local FIRST_WORD, LAST_WORD = 20, 60
 
-local connection_word = FIRST_WORD
+local connection_word = FIRST_WORD -- caches the offset at which the backend connection was last found
 
 local function is_writer(r, words, offset)
     return words[offset] == r.upstream.peer.connection and words[offset + 1] == r.pool
         and words[offset + 3] ~= nil
 end
 
+-- Return the proxy settings of the request's location, or false. The search runs only if the cached offset does not match.
 local function find_settings(r)
     local words = cast(WORDS, r.upstream)
     if not is_writer(r, words, connection_word) then
@@ -36,6 +37,7 @@ end
 
 --- Check that we have found the real settings: the values must satisfy the rules that the generator of nginx.conf always follows.
 local function is_plausible(settings)
+    -- configured_file_size is the value from nginx.conf, and file_size is the effective value that we overwrite.
     local configured = settings.configured_file_size
     return settings.buffer_size == settings.buffers.size and settings.buffers.count >= 2
         and settings.busy_size >= settings.buffer_size
@@ -61,7 +63,7 @@ function _M.limit_file(choose_size, read_integer)
     local max_bytes = tonumber(settings.configured_file_size)
     local length = read_integer("upstream_http_content_length")
     local fits_in_memory = length and length < settings.buffers.count * settings.buffers.size
-    settings.file_size = fits_in_memory and 0 or choose_size(max_bytes, length)
+    settings.file_size = fits_in_memory and 0 or choose_size(max_bytes, length) -- 0 disables the file
     return true
 end
 

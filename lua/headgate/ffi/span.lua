@@ -68,6 +68,7 @@ function _M.join(a, b, c)
     return from_buffer(put(put(put(joined:reset(), a), b), c or ""))
 end
 
+-- The methods of a span take the same 1-based or negative positions as the string methods, and convert them to 0-based offsets.
 local methods = {}
 
 function methods:byte(i)
@@ -88,6 +89,7 @@ function methods:find(wanted, init, plain)
         error("a span takes no patterns", 2)
     end
     local data, length = self.data, self.length
+    -- `found` is false if init is past the end, and a NULL pointer if there is no match. In LuaJIT, NULL is truthy but equals nil.
     local found = init <= length and C.memchr(data + (init - 1), byte(wanted), length - init + 1)
     if found and found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
         found = C.memmem(found, length - (cast(BYTES, found) - data), wanted, #wanted)
@@ -147,6 +149,8 @@ local function piece(text, position)
     return part
 end
 
+-- Add a key to the trie under node[branch]. A leaf is the whole key. If the branch already has a leaf, turn it into a node
+-- that branches on the piece at `position`.
 local function insert(node, branch, key, position)
     local other = node[branch]
     if not other then
@@ -178,6 +182,7 @@ function _M.look_up(index, text)
     while type(node) == "table" do
         node, position = node[piece(text, position)], position + PIECE_BYTES
     end
+    -- The walk may have reached a leaf without seeing all pieces, so compare the whole key.
     return node and text == node and index[node] or nil
 end
 
@@ -196,6 +201,7 @@ function _M.store(text, set, get, variable)
             copy(stored.data, text.data, text.length)
             return
         end
+        -- The variable does not point to the filler, so fall back to creating the long string.
         text = tostring(text)
     end
     set(text)

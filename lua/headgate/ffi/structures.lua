@@ -45,6 +45,7 @@ typedef struct headgate_event {
     struct { uintptr_t key, rest[4]; } timer;
     void *queue[2];
 } headgate_event;
+/* Bits in the flags of an event */
 enum { HEADGATE_WRITE = 1, HEADGATE_TIMED_OUT = 0x400, HEADGATE_TIMER_SET = 0x800 };
 enum { HEADGATE_READY = 0x20, HEADGATE_DELAYED = 0x1000, HEADGATE_POSTED = 0x8000 };
 enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_EOF = 0x100, HEADGATE_PENDING_EOF = 0x4000 };
@@ -88,7 +89,7 @@ typedef struct { void *node[5], *queue[2], *parent, *connection; } headgate_quic
 /* ngx_peer_connection_t */
 typedef struct {
     headgate_connection *connection;
-    uintptr_t address[3], tries, start_time;
+    uintptr_t address[3], tries, start_time; /* address covers nginx's sockaddr, socklen and name */
     void *get, *free, *notify, *data, *set_session, *save_session, *local;
     int type, rcvbuf;
     /* These words hold, in order: sndbuf (since nginx 1.31.3), log, hint and sid (both since 1.29.6), and the flags. */
@@ -109,7 +110,7 @@ struct headgate_request {
     headgate_connection *connection;
     void *before_handlers[4], *read_event_handler, *write_event_handler, **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
-    struct { char *first; uintptr_t count, size; } *states;
+    struct { char *first; uintptr_t count, size; } *states; /* one headgate_try for each attempt to reach a backend */
     headgate_pool *pool;
     headgate_buffer *header_in;
 };

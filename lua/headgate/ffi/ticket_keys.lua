@@ -19,6 +19,7 @@ local SET_TICKET_KEY_CALLBACK = 72
 local CONTEXT = "headgate group"
 
 --- Define the C callbacks. native.lua copies this function to a separate Lua state, so it cannot use upvalues.
+-- `interface` holds the shared C declarations, and `exports` is the address of the struct that receives the callbacks.
 local function callbacks(interface, exports)
     local ffi = require "ffi" -- luacheck: ignore 431
     local C = ffi.C -- luacheck: ignore 431
@@ -60,6 +61,7 @@ local function callbacks(interface, exports)
             elseif encrypt == 1 then
                 ffi.copy(name, key.name, NAME_BYTES)
             end
+            -- A new ticket needs a random IV. In both directions, initialize the cipher and the HMAC with the chosen key.
             if encrypt == 1 and C.RAND_bytes(iv, IV_BYTES) ~= 1
                 or C.EVP_CipherInit_ex(cipher, C.EVP_aes_256_cbc(), nil, key.aes, iv, encrypt) ~= 1
                 or C.HMAC_Init_ex(hmac, key.hmac, KEY_BYTES, C.EVP_sha256(), nil) ~= 1 then

@@ -40,6 +40,7 @@ local HEADERS = {
     { name = "Vary", value = "*" },
 }
 
+-- Look up nginx's handler for an entry of HEADERS. Store it in the entry, together with the header line to pass to it.
 local function find_handler(handlers, header)
     local name, key = header.name, header.name:lower()
     local found = C.headgate_find_handler(handlers, C.headgate_hash_name(key, #key), key, #key)
@@ -47,6 +48,7 @@ local function find_handler(handlers, header)
         return false
     end
     header.handler = found
+    -- The 1 is the line's hash, which only has to be non-zero: nginx treats a line with hash 0 as deleted.
     header.line = ffi.new("headgate_header_line", 1, #name, name, #header.value, header.value)
     return true
 end
@@ -60,7 +62,8 @@ function _M.find_handlers(settings)
         or ffi.string(upstream.name) ~= "ngx_http_upstream_module" then
         return false
     end
-    -- The main settings of the upstream module begin with its hash table of header handlers.
+    -- This is nginx's conf_ctx[http.index]->main_conf[upstream.ctx_index], the main settings of the upstream module.
+    -- They begin with the hash table of header handlers.
     local handlers = ffi.cast("void ****", settings)[http.index][0][upstream.ctx_index]
     return find_handler(handlers, HEADERS[1]) and find_handler(handlers, HEADERS[2])
 end
@@ -69,7 +72,8 @@ local function handle(request, header)
     header.handler.handle(request, header.line, header.handler.offset)
 end
 
---- Turn off buffering for a request's response. Call this in the header filter, and only if layout.fits.cache is true.
+--- Turn off buffering for a request's response. Call this in the header filter, and only if the start-up check of the cache's
+-- structures has passed (layout.fits.cache), which includes find_handlers().
 -- @param request a headgate_request
 function _M.apply(request)
     if request.upstream ~= nil then
