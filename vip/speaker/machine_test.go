@@ -339,7 +339,7 @@ func TestPreferredReturns(t *testing.T) {
 			best.machine.draining = false
 			best.step()
 			w.run(4 * time.Second)
-			w.ownedBy(w.other(best))
+			w.ownerIs(w.other(best))
 			w.run(3 * time.Second)
 			if got := w.owner() == best; got != c.returns {
 				w.fail("the best host owns it: %t, want %t", got, c.returns)
